@@ -152,6 +152,14 @@ groups:
         annotations:
           summary: "Mounts of {{ $labels.job }} refuse {{ $value }} running programs"
 
+      - alert: KeelfsProgramsStranded
+        expr: max by (job) (keelfs_stranded_programs) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} containers or services on {{ $labels.job }} have not come back"
+
       - alert: KeelfsMountFails
         expr: sum by (job, instance, error) (rate(keelfs_fuse_failures_total[5m])) > 0
         for: 5m

@@ -275,6 +275,19 @@ tests:
           - exp_labels: {severity: critical, job: keelfs}
             exp_annotations: {summary: Mounts of keelfs refuse 2 running programs}
 
+  - name: programs are stranded
+    interval: 1m
+    input_series:
+      - series: keelfs_stranded_programs{job="keelfs", instance="a"}
+        values: 0x10 2x10
+    alert_rule_test:
+      - {alertname: KeelfsProgramsStranded, eval_time: 12m}
+      - alertname: KeelfsProgramsStranded
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: keelfs}
+            exp_annotations: {summary: 2 containers or services on keelfs have not come back}
+
   - name: a witness fills up
     interval: 1m
     input_series:

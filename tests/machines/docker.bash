@@ -78,9 +78,10 @@ add_flag() {
 
 configure_docker() {
     local disk=/run/$1/disk
-    mkdir -p "$disk"/{etc,var/lib}/docker
+    mkdir -p "$disk"/{etc,var/lib}/docker "$disk/var/lib/containers"
     # An overlay cannot keep its changes on another overlay.
     mount -t tmpfs tmpfs "$disk/var/lib/docker"
+    mount -t tmpfs tmpfs "$disk/var/lib/containers"
     echo '{"log-driver": "journald", "log-opts": {"tag": "app"}}' >"$disk/etc/docker/daemon.json"
     # Otherwise Swarm asks a registry before each start.
     echo DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 >>"$disk/etc/default/docker"

@@ -32,6 +32,8 @@ source "$here/outages.bash"
 source "$here/order.bash"
 # shellcheck source=tests/machines/nightly.bash
 source "$here/nightly.bash"
+# shellcheck source=tests/machines/stack.bash
+source "$here/stack.bash"
 
 cd "$RECORDS"
 mapfile -t events <events

@@ -43,3 +43,12 @@ pub struct Incident {
     pub program: HitProgram,
     pub is_restarted: bool,
 }
+
+impl Incident {
+    /// Whether this is a container or service that does not work, and waits for a restart. No mount fences a program for
+    /// a dead mount, so that harm marks such a report, and nodes of earlier releases can store it. The name of the
+    /// program continues with what is wrong, a semicolon, and what to do.
+    pub fn is_stranded(&self) -> bool {
+        !self.is_restarted && self.program.harm == Harm::DeadMount
+    }
+}

@@ -1,23 +1,33 @@
 //! Docker and Podman, through their command lines. Only the engine can start a container, and stop it for good.
 
 use super::{manager, units};
-use crate::machine::error::{Context, ExitResult};
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::process::oom;
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
+use humantime::format_rfc3339_nanos;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 const DOCKER_UNITS: [&str; 2] = ["docker.service", "snap.docker.dockerd.service"];
 /// The settings of root may name the Docker of another machine.
 const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
-/// Exists once Podman has run as root.
-const PODMAN_STATE: &str = "/run/libpod";
+/// One of these exists once Podman has run as root. Only the second outlasts a boot.
+const PODMAN_STATE: [&str; 2] = ["/run/libpod", "/var/lib/containers/storage/libpod"];
 /// The engine kills a container after the container's own time limit, which is usually far shorter.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// Docker may log the end of a concurrent stop a moment after ours.
+const EVENT_DELAY: Duration = Duration::from_secs(1);
+/// With the value `false`, a mount neither ends nor starts the container.
+const RESTART_LABEL: &str = "keelfs.restart";
+const SWARM_LABEL: &str = "com.docker.swarm.service.name";
+const SUPERVISOR_LABELS: [&str; 3] = [SWARM_LABEL, "io.kubernetes.pod.uid", "com.hashicorp.nomad.alloc_id"];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Engine {
     Docker,
     Podman,
@@ -25,75 +35,124 @@ pub enum Engine {
 
 #[derive(Clone, Debug)]
 pub struct Container {
-    engine: Engine,
+    pub engine: Engine,
     pub id: String,
     pub name: String,
+    /// `running`, `paused`, `exited` and so on.
+    pub status: String,
     /// Its first process, or 0.
     pub pid: u32,
-    /// The time of the last start that has succeeded.
-    pub started_at: String,
-    /// Why the last start has failed; empty after a start that has succeeded.
-    pub error: String,
+    pub exit_code: i64,
+    /// The last start has failed. Podman 4.3 does not tell.
+    pub has_error: bool,
+    /// Only newer releases of Podman tell.
+    pub is_stopped_by_user: bool,
     pub has_restart_policy: bool,
+    pub starts_at_boot: bool,
     /// Started with `--rm`.
     pub is_deleted_by_stop: bool,
-    /// Swarm starts a successor by itself.
-    pub is_task_of_swarm: bool,
+    /// It has a named volume, or the network of another container.
+    pub needs_others: bool,
+    pub is_exempt: bool,
+    pub is_supervised: bool,
+    pub swarm_service: Option<String>,
+    /// The unit that creates it at each start, as that of a quadlet does.
+    pub unit: Option<String>,
+    started_at: String,
+    /// The id or name of the container whose network it uses.
+    network_of: Option<String>,
     /// The paths of the host that it mounts.
-    pub sources: Vec<PathBuf>,
+    sources: Vec<PathBuf>,
 }
 
 impl Engine {
-    /// The engines that run. Through its socket, a question would start a Docker that was stopped on purpose.
-    pub fn running() -> ExitResult<Vec<Engine>> {
-        let mut engines = Vec::new();
-        if manager::has_systemd()
-            && units::show(&DOCKER_UNITS.map(String::from))?.iter().any(|unit| unit.state == "active")
-        {
-            engines.push(Engine::Docker);
+    pub const ALL: [Engine; 2] = [Engine::Docker, Engine::Podman];
+
+    /// `None`: the engine does not run.
+    pub fn containers(self) -> ExitResult<Option<Vec<Container>>> {
+        if !self.runs()? {
+            return Ok(None);
         }
-        if Path::new(PODMAN_STATE).exists() {
-            engines.push(Engine::Podman);
+        let list = || self.ask(&["ps", "--all", "--quiet", "--no-trunc"]);
+        let ids = list()?;
+        if ids.is_empty() {
+            return Ok(Some(Vec::new()));
         }
-        Ok(engines)
+        let mut inspect = self.command();
+        let (text, failure) =
+            programs::output(inspect.args(["container", "inspect"]).args(ids.lines()), ANSWER_TIMEOUT)?;
+        let all: Vec<Value> = serde_json::from_str(&text).unwrap_or_default();
+        let found: Vec<Container> = all.iter().map(|details| self.container(details)).collect();
+        // The command also fails if a container was deleted meanwhile, and then shows the others.
+        let missing: Vec<&str> = ids.lines().filter(|id| found.iter().all(|container| container.id != *id)).collect();
+        if !missing.is_empty() && list()?.lines().any(|id| missing.contains(&id)) {
+            return Err(failure.unwrap_or_else(|| ExitError::failed(format!("cannot read the containers of {self:?}"))));
+        }
+        Ok(Some(found))
     }
 
-    /// The containers with this status, such as `running` or `exited`.
-    pub fn containers(self, status: &str) -> ExitResult<Vec<Container>> {
-        let filter = format!("status={status}");
-        let ids = programs::run(self.command().args(["ps", "--all", "--quiet", "--filter", &filter]), ANSWER_TIMEOUT)?;
-        if ids.is_empty() {
-            return Ok(Vec::new());
+    /// Through its socket, a question would start a Docker that was stopped on purpose.
+    fn runs(self) -> ExitResult<bool> {
+        match self {
+            Engine::Docker if !manager::has_systemd() => Ok(false),
+            Engine::Docker => {
+                Ok(units::show(&DOCKER_UNITS.map(String::from))?.iter().any(|unit| unit.state == "active"))
+            }
+            Engine::Podman => {
+                Ok(programs::find("podman").is_some() && PODMAN_STATE.iter().any(|state| Path::new(state).exists()))
+            }
         }
-        let text = programs::run(self.command().args(["container", "inspect"]).args(ids.lines()), ANSWER_TIMEOUT)?;
-        let all: Vec<Value> =
-            serde_json::from_str(&text).context(|| format!("cannot read the containers of {self:?}"))?;
-        Ok(all.iter().map(|details| self.container(details)).collect())
     }
 
     fn container(self, details: &Value) -> Container {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let (state, settings) = (&details["State"], &details["HostConfig"]);
+        let label = |name: &str| details["Config"]["Labels"][name].as_str().map(String::from);
         let mounts = details["Mounts"].as_array().into_iter().flatten();
+        let policy = text(&settings["RestartPolicy"]["Name"]);
+        let network_of = text(&settings["NetworkMode"]).strip_prefix("container:").map(String::from);
+        let is_stopped_by_user = state["StoppedByUser"] == true;
+        let is_deleted_by_stop = settings["AutoRemove"] == true;
+        // Docker applies `unless-stopped` at boot by itself. Podman has no daemon for that.
+        let is_left_to_us = self == Engine::Podman && policy == "unless-stopped" && !is_stopped_by_user;
         Container {
             engine: self,
             id: text(&details["Id"]),
             name: text(&details["Name"]).trim_start_matches('/').into(),
+            status: text(&state["Status"]),
             pid: state["Pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(0),
+            exit_code: state["ExitCode"].as_i64().unwrap_or(0),
+            has_error: !text(&state["Error"]).is_empty(),
+            is_stopped_by_user,
+            has_restart_policy: !matches!(&*policy, "" | "no"),
+            starts_at_boot: policy == "always" || is_left_to_us,
+            is_deleted_by_stop,
+            needs_others: network_of.is_some() || mounts.clone().any(|mount| mount["Type"] == "volume"),
+            is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
+            is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
+            swarm_service: label(SWARM_LABEL),
+            // podman-compose sets this label too, without a unit.
+            unit: label("PODMAN_SYSTEMD_UNIT").filter(|_| is_deleted_by_stop),
             started_at: text(&state["StartedAt"]),
-            error: text(&state["Error"]),
-            has_restart_policy: !matches!(&*text(&settings["RestartPolicy"]["Name"]), "" | "no"),
-            is_deleted_by_stop: settings["AutoRemove"] == true,
-            is_task_of_swarm: details["Config"]["Labels"]["com.docker.swarm.task.id"].is_string(),
+            network_of,
             sources: mounts.map(|mount| text(&mount["Source"]).into()).collect(),
         }
     }
 
-    fn command(self) -> Command {
-        let mut command = Command::new(match self {
+    pub(super) fn ask(self, arguments: &[&str]) -> ExitResult<String> {
+        programs::run(self.command().args(arguments), ANSWER_TIMEOUT)
+    }
+
+    fn program(self) -> &'static str {
+        match self {
             Engine::Docker => "docker",
             Engine::Podman => "podman",
-        });
+        }
+    }
+
+    fn command(self) -> Command {
+        let mut command = Command::new(programs::find(self.program()).unwrap_or_else(|| self.program().into()));
+        command.env("PATH", programs::search_path());
         command.env("DOCKER_HOST", DOCKER_SOCKET).env_remove("DOCKER_CONTEXT");
         // With this variable, Podman would keep the container's monitor in the caller's service, to end with it.
         command.env_remove("INVOCATION_ID");
@@ -102,12 +161,69 @@ impl Engine {
 }
 
 impl Container {
+    pub fn runs(&self) -> bool {
+        self.status == "running" || self.status == "paused"
+    }
+
+    pub fn has_source_in(&self, point: &Path) -> bool {
+        self.sources.iter().any(|source| source.starts_with(point))
+    }
+
+    pub fn shares_network_of(&self, other: &Container) -> bool {
+        self.network_of.as_ref().is_some_and(|named| *named == other.id || *named == other.name)
+    }
+
+    /// A container may need one that has started earlier.
+    pub fn start_order(&self) -> impl Ord + use<> {
+        (self.network_of.is_some(), self.started_at.clone())
+    }
+
+    /// For a message. The engines allow only plain names.
+    pub fn command_line(&self, verb: &str) -> String {
+        format!("{} {verb} {}", self.engine.program(), self.name)
+    }
+
     pub fn start(&self) -> ExitResult {
-        programs::run(self.engine.command().args(["start", &self.name]), START_TIMEOUT).map(drop)
+        let mut command = self.engine.command();
+        // A container of Podman is a descendant of this process.
+        oom::unprotect(&mut command);
+        programs::run(command.args(["start", &self.id]), START_TIMEOUT).map(drop)
     }
 
     /// With the signal and the time limit of the container.
     pub fn stop(&self) -> ExitResult {
-        programs::run(self.engine.command().args(["stop", &self.name]), STOP_TIMEOUT).map(drop)
+        programs::run(self.engine.command().args(["stop", &self.id]), STOP_TIMEOUT).map(drop)
     }
+
+    pub fn kill(&self) -> ExitResult {
+        self.engine.ask(&["kill", &self.id])?;
+        // Podman returns before the container has ended. A container with `--rm` may be gone already.
+        let _ = self.engine.ask(&["wait", &self.id]);
+        Ok(())
+    }
+
+    /// How many `docker stop` have ended since then. Docker's state does not show a stop that is under way.
+    pub fn stops_since(&self, time: SystemTime) -> usize {
+        if self.engine != Engine::Docker {
+            return 0;
+        }
+        let [since, until] = [time, SystemTime::now() + EVENT_DELAY].map(|time| format_rfc3339_nanos(time).to_string());
+        let own = format!("--filter=container={}", self.id);
+        let options = ["events", "--since", &since, "--until", &until, &own, "--filter=event=stop", "--format=stop"];
+        self.engine.ask(&options).map_or(0, |events| events.lines().count())
+    }
+}
+
+impl fmt::Display for Container {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "container {} ({:.12})", self.name, self.id)
+    }
+}
+
+/// A stop waits for the container, so several stops should not wait for each other.
+pub fn in_parallel<T: Sync, R: Send>(items: &[T], stop: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    std::thread::scope(|scope| {
+        let stops: Vec<_> = items.iter().map(|item| scope.spawn(|| stop(item))).collect();
+        stops.into_iter().map(|stop| stop.join().expect("a stop does not panic")).collect()
+    })
 }

@@ -68,24 +68,6 @@ pub fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
 
-/// Start a service whose processes were killed, if a boot would start it and systemd does not restart it by itself.
-/// `false`: it is still stopping, so call again later.
-pub fn start_after_kill(unit: &str) -> ExitResult<bool> {
-    let shown = run("systemctl", &["show", "--property=ActiveState,SubState,WantedBy,RequiredBy", "--", unit])?;
-    let property = |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-    if property("WantedBy=").is_empty() && property("RequiredBy=").is_empty() {
-        return Ok(true);
-    }
-    let verb = match (property("ActiveState="), property("SubState=")) {
-        ("deactivating", _) => return Ok(false),
-        ("failed" | "inactive", _) => "start",
-        // RemainAfterExit=yes
-        ("active", "exited") => "restart",
-        _ => return Ok(true),
-    };
-    run("systemctl", &[verb, "--no-block", "--", unit]).map(|_| true)
-}
-
 pub fn is_shutting_down() -> ExitResult<bool> {
     Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
 }

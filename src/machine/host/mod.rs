@@ -8,5 +8,6 @@ pub mod manager;
 pub mod mount_table;
 pub mod mount_users;
 pub mod mounts;
+pub mod swarm;
 pub mod units;
 pub mod workloads;

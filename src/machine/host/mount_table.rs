@@ -8,6 +8,15 @@ pub type Device = (u32, u32);
 
 pub struct Table(pub Vec<MountInfo>);
 
+/// How a process sees the local directory under a mount of the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LocalView {
+    /// Through a volume of a directory above the mount point.
+    Above,
+    /// Its volume is that directory, or is in it.
+    Inside,
+}
+
 impl Table {
     pub fn own() -> Table {
         Table::of(Path::new("/proc/thread-self"))
@@ -19,6 +28,29 @@ impl Table {
 
     pub fn parent_of(&self, entry: &MountInfo) -> Option<&MountInfo> {
         self.0.iter().find(|other| other.id == entry.parent)
+    }
+
+    /// Whether this namespace shows a local directory where the host has mounted this file system.
+    pub fn local_view(&self, device: Device) -> Option<LocalView> {
+        let host = Table::own();
+        let views = host.0.iter().filter(|mount| mount.device == device).filter_map(|mount| {
+            let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
+            let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
+            let volumes = self.0.iter().filter(|volume| volume.device == local.device);
+            volumes.filter_map(|volume| self.view_through(volume, &hidden)).max()
+        });
+        // A machine may have mounted its local file system twice, as is usual with btrfs.
+        let sees_mount = self.0.iter().any(|mount| mount.device == device);
+        views.max().filter(|view| *view == LocalView::Inside || !sees_mount)
+    }
+
+    fn view_through(&self, volume: &MountInfo, hidden: &Path) -> Option<LocalView> {
+        let (view, place) = match volume.root.starts_with(hidden) {
+            true => (LocalView::Inside, volume.path.clone()),
+            false => (LocalView::Above, volume.path.join(hidden.strip_prefix(&volume.root).ok()?)),
+        };
+        let is_covered = self.0.iter().any(|other| other.parent == volume.id && place.starts_with(&other.path));
+        (!is_covered).then_some(view)
     }
 
     /// Whether this namespace would keep one of these file systems after the host has unmounted all these mounts. A

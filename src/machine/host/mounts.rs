@@ -10,9 +10,19 @@ use crate::machine::settings::local::members;
 use crate::machine::settings::{self, DATA_DIRECTORY};
 use crate::net::NodeList;
 use crate::node::DataDirectory;
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;
+
+/// `keelfs remount` locks this file.
+pub const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
+
+pub fn is_remounting() -> bool {
+    let whole_file = Flock::from(FlockType::WriteLock);
+    File::open(REMOUNT_LOCK).is_ok_and(|file| matches!(fcntl_getlk(file, &whole_file), Ok(Some(_))))
+}
 
 /// `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
 pub fn of_node() -> Option<PathBuf> {

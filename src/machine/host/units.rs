@@ -7,15 +7,13 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
-const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,StateChangeTimestampMonotonic,ControlGroup,Before,RequiredBy,BoundBy,ConsistsOf";
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,ControlGroup,Before,RequiredBy,BoundBy,ConsistsOf";
 
 #[derive(Clone, Debug)]
 pub struct Unit {
     pub name: String,
     /// `active`, `activating`, `inactive`, `failed` and so on.
     pub state: String,
-    /// Differs after each change of the state.
-    pub changed_at: String,
     /// Empty if the unit has no processes.
     pub cgroup: String,
     /// The units that start after this one.
@@ -39,7 +37,6 @@ impl Unit {
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
-            changed_at: value("StateChangeTimestampMonotonic").into(),
             cgroup: value("ControlGroup").into(),
             later: list("Before"),
             dependents: [list("RequiredBy"), list("BoundBy"), list("ConsistsOf")].concat(),
@@ -79,11 +76,16 @@ pub fn order(verb: &str, names: &[String], limit: Duration) -> ExitResult {
     programs::run(Command::new("systemctl").args([verb, "--"]).args(names), limit).map(drop)
 }
 
+/// The same, but without waiting.
+pub fn begin(verb: &str, names: &[&str]) -> ExitResult {
+    programs::run(Command::new("systemctl").args([verb, "--no-block", "--"]).args(names), ANSWER_TIMEOUT).map(drop)
+}
+
 /// Start a unit, even if it has reached its start limit, and do not wait.
 pub fn begin_anew(name: &str) -> ExitResult {
     // This fails for a unit that systemd has unloaded, and such a unit has no failure to forget.
     let _ = order("reset-failed", &[name.into()], ANSWER_TIMEOUT);
-    programs::run(Command::new("systemctl").args(["start", "--no-block", "--", name]), ANSWER_TIMEOUT).map(drop)
+    begin("start", &[name])
 }
 
 /// Whether the unit is down although the last order was to start it. Only the journal knows that: a unit also counts as

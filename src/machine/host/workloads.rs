@@ -64,6 +64,19 @@ impl Workload {
         }
     }
 
+    pub fn container_id(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Container { id } => Some(id),
+            Kind::Service { .. } => None,
+        }
+    }
+
+    /// crun freezes only a cgroup below that of the container.
+    pub fn is_paused(&self) -> bool {
+        let is_frozen = |file| fs::read(self.cgroup.join(file)).is_ok_and(|value| value.starts_with(b"1"));
+        is_frozen("cgroup.freeze") || is_frozen("container/cgroup.freeze")
+    }
+
     /// Without those of the containers inside it.
     pub fn processes(&self) -> Vec<u32> {
         processes_below(&self.cgroup, &|name| container_id(name).is_none())
@@ -140,6 +153,11 @@ fn name_in_docker(id: &str) -> Option<String> {
 /// Whether workloads can be found on this machine.
 pub fn has_cgroups() -> bool {
     Hierarchy::find().is_some()
+}
+
+pub fn cgroup_count() -> Option<u32> {
+    let statistics = fs::read_to_string(Hierarchy::find()?.directory.join("cgroup.stat")).ok()?;
+    proc::field(&statistics, "nr_descendants")?.parse().ok()
 }
 
 /// A mount of cgroup v2.
@@ -233,6 +251,16 @@ pub fn program_of(pid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&name).trim_end().escape_debug().to_string())
 }
 
+/// `false` if one of the processes has ended.
+pub fn have_other_networks(one: u32, other: u32) -> bool {
+    let network_of = |pid| directory_of(pid).join("ns/net").read_link().ok();
+    network_of(one).zip(network_of(other)).is_some_and(|(one, other)| one != other)
+}
+
+pub fn table_of(pid: u32) -> Table {
+    Table::of(&directory_of(pid))
+}
+
 /// The keelfs mounts that a process sees, dead or alive.
 pub fn mounts_of(pid: u32) -> Vec<Use> {
     let process = &directory_of(pid);
@@ -290,7 +318,7 @@ fn start_of(pid: u32) -> Option<Duration> {
 
 /// Whether the process or this machine has mounted the device with another type than keelfs.
 pub fn is_other_file_system(pid: u32, device: Device) -> bool {
-    let tables = [Table::of(&directory_of(pid)), Table::own()];
+    let tables = [table_of(pid), Table::own()];
     tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_ours())
 }
 

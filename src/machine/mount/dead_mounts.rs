@@ -21,8 +21,9 @@ use std::{fs, io};
 
 pub const RECORDS: &str = "/run/keelfs-mounts";
 
-/// Leave the record of a mount.
-pub fn record(mount: &MountEntry) -> io::Result<()> {
+/// Leave the record of the mount at this path.
+pub fn record(path: &Path) -> io::Result<()> {
+    let Some(mount) = mounted_at(path) else { return Ok(()) };
     fs::create_dir_all(RECORDS)?;
     let text = [boot_line().as_bytes(), mount.path.as_os_str().as_bytes()].concat();
     fs::write(Path::new(RECORDS).join(&mount.device), text)
@@ -39,12 +40,12 @@ pub fn record_if_unknown(path: &Path) {
         && mount.device_numbers().is_some_and(|device| !records().contains_key(&device))
     {
         // Only root can write there, and only root restarts workloads.
-        let _ = record(&mount);
+        let _ = record(path);
     }
 }
 
 /// The mount points of this boot. A mount may be gone, and another file system may have its device by now.
-pub fn records() -> BTreeMap<Device, PathBuf> {
+fn records() -> BTreeMap<Device, PathBuf> {
     let boot = boot_line();
     let read = |entry: fs::DirEntry| {
         let text = fs::read(entry.path()).ok()?;
@@ -52,6 +53,10 @@ pub fn records() -> BTreeMap<Device, PathBuf> {
         Some((parse_device(entry.file_name().to_str()?)?, path.into()))
     };
     fs::read_dir(RECORDS).into_iter().flatten().flatten().filter_map(read).collect()
+}
+
+pub fn recorded_at(path: &Path) -> BTreeSet<Device> {
+    records().into_iter().filter(|(_, point)| point == path).map(|(device, _)| device).collect()
 }
 
 /// The mounts that still run after a lazy unmount, although another mount has taken their path.
@@ -99,11 +104,18 @@ impl Search {
 
     /// Whether the process has a volume, an open file, a mapping or a working directory on a dead mount.
     pub fn is_hit(&mut self, pid: u32) -> bool {
-        self.has_dead_volume(pid) || self.has_dead_file(pid)
+        self.has_dead_volume(pid) || self.has_dead_file(pid, workloads::files_of(pid))
+    }
+
+    /// Whether it may have lost locks or changes there: a working directory has neither.
+    pub fn has_dead_open_file(&mut self, pid: u32) -> bool {
+        let mut files = workloads::files_of(pid);
+        files.retain(|file| !file.link.ends_with("cwd"));
+        self.has_dead_file(pid, files)
     }
 
     /// A dead mount that the machine still has is no volume of those who merely see it.
-    fn has_dead_volume(&mut self, pid: u32) -> bool {
+    pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
         let own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
         for mount in &mounts {
@@ -115,15 +127,14 @@ impl Search {
         false
     }
 
-    fn has_dead_file(&mut self, pid: u32) -> bool {
-        let mut files = workloads::files_of(pid);
+    fn has_dead_file(&mut self, pid: u32, mut files: Vec<Use>) -> bool {
         files.retain(|file| self.recorded.contains(&file.device));
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
     }
 
     fn is_dead(&mut self, held: &Use) -> bool {
         let is_wanted = self.only.as_ref().is_none_or(|only| only.contains(&held.device));
-        if !is_wanted || self.living.contains(&held.device) {
+        if !is_wanted || self.own == Some(held.device) || self.living.contains(&held.device) {
             return false;
         }
         let health = probe::health_on(&held.link, Some(held.device));

@@ -1,12 +1,12 @@
-//! Follows the programs that a loss has hit: restarts them if the mount has that option, and tells the cluster, so that
-//! `keelfs status` names them on any machine.
+//! Tells the cluster of fenced, stranded and restarted programs, so that `keelfs status` names them on any machine.
 
-use super::restarts::Restarts;
-use crate::fs::{Command, Credentials, HitProgram, Refusal, SessionId};
+use super::restarts::Findings;
+use crate::fs::{Command, Credentials, Harm, HitProgram, Refusal, SessionId};
 use crate::fuse::Fences;
 use crate::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
 use crate::proxy::{Failure, Proxy};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
@@ -17,21 +17,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// Never returns.
-pub async fn follow(fences: Fences, mut restarts: Option<Restarts>, proxy: Proxy) -> Infallible {
+pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) -> Infallible {
     let mut reporter = Reporter { proxy, reported: (SessionId(0), Vec::new()), restarted: Vec::new() };
     loop {
         let fences = fences.clone();
-        let check = move || {
-            let fenced = fences.processes();
-            let restarted = restarts.as_mut().map(|restarts| restarts.check(&fenced)).unwrap_or_default();
-            (fenced, restarted, restarts)
-        };
-        let Ok((fenced, restarted, returned)) = spawn_blocking(check).await else {
-            tracing::error!("this mount neither restarts nor reports programs any more: mount again");
-            return std::future::pending().await;
-        };
-        restarts = returned;
-        reporter.report(fenced.into_iter().map(|process| process.program).collect(), restarted).await;
+        let fenced = spawn_blocking(move || fences.processes()).await.unwrap_or_default();
+        let problems = findings.lock().problems.clone();
+        let restarted = std::mem::take(&mut findings.lock().restarted);
+        let stranded = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
+        reporter.report(fenced.into_iter().map(|process| process.program).chain(stranded).collect(), restarted).await;
         sleep(POLL_INTERVAL).await;
     }
 }

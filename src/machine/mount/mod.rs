@@ -5,7 +5,6 @@ pub mod dead_mounts;
 pub mod guard;
 mod incidents;
 pub mod metrics;
-mod oom;
 pub mod options;
 pub mod overlap;
 pub mod parent;

@@ -66,15 +66,7 @@ impl Shown<'_> {
 
 /// Whether the process of this mount holds its socket. Sockets in other network namespaces cannot be seen.
 pub fn is_announced(mount: &table::MountEntry) -> bool {
-    announcement(mount).is_some()
-}
-
-/// The inode number of that socket, which tells a mount from an earlier one with the same device.
-pub fn announcement(mount: &table::MountEntry) -> Option<String> {
-    let sockets = std::fs::read("/proc/net/unix").ok()?;
-    let sockets = String::from_utf8_lossy(&sockets);
-    let (before, _) = sockets.split_once(&format!(" @keelfs/{}/", mount.device))?;
-    before.split_whitespace().next_back().map(String::from)
+    mount.device_numbers().is_some_and(|device| announced_devices().contains(&device))
 }
 
 /// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.

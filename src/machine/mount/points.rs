@@ -11,6 +11,7 @@ use crate::fuse::{ForeignNote, try_unmount};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::{fstab, mounts};
+use crate::machine::process::programs;
 use crate::timing::MOUNT_SYNC_TIMEOUT;
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
@@ -103,8 +104,7 @@ pub fn check_fuse() -> ExitResult {
             "cannot mount as an ordinary user: this user has no access to /dev/fuse. As root: chmod 666 /dev/fuse",
         ));
     }
-    let paths = std::env::var_os("PATH").unwrap_or_default();
-    if std::env::split_paths(&paths).any(|dir| dir.join("fusermount3").exists()) {
+    if programs::find("fusermount3").is_some() {
         Ok(())
     } else {
         Err(ExitError::failed(

@@ -1,20 +1,23 @@
 //! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
 
+use super::dead_mounts::{self, RECORDS};
 use super::guard::MountPoint;
 use super::overlap::Shown;
 use super::parent::Parent;
-use super::restarts::{self, Restarts};
-use super::{incidents, metrics, oom};
+use super::restarts::{self, Findings};
+use super::{incidents, metrics};
 use crate::client;
 use crate::fs::{FileKind, Ino};
 use crate::fuse::{Mount, MountOptions, Namespace, Retry, Unserved};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::export::Export;
+use crate::machine::process::oom;
 use crate::machine::remote::Remote;
 use crate::net::keys::reload_on_sighup;
 use crate::net::{Keys, depends_on_clock, has_expired};
 use crate::node::signals::Signals;
 use crate::proxy::{Failure, Freshness, Proxy, ask};
+use parking_lot::Mutex;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -106,8 +109,8 @@ pub async fn serve(
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
-    let restarts = if restart { Restarts::new(mounted.path(), &proxy, is_in_our_namespace) } else { None };
-    serve_until_end(mounted, proxy, restarts, signals).await
+    let findings = restarts::spawn(mounted.path(), &proxy, mounted.fences(), restart, is_in_our_namespace);
+    serve_until_end(mounted, proxy, &findings, signals).await
 }
 
 /// Create the mount in the kernel. Programs that use the mount wait until it is served.
@@ -115,21 +118,22 @@ async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitR
     let what = || format!("cannot mount at {}", dir.display());
     let at = dir.to_owned();
     let mount_and_record = move || {
-        let restart = options.restart;
+        let needs_record = options.restart && rustix::process::geteuid().is_root();
         let is_in_our_namespace = namespace.is_ours();
         let mounted = Unserved::mount(&at, options, namespace);
-        if mounted.is_ok() && is_in_our_namespace {
-            restarts::record(&at, restart);
+        let recorded = if mounted.is_ok() && is_in_our_namespace { dead_mounts::record(&at) } else { Ok(()) };
+        if needs_record && let Err(why) = recorded {
+            tracing::warn!("cannot write to {RECORDS}: {why}; if this mount is killed, its users may not be restarted");
         }
         mounted
     };
     tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
 }
 
-async fn serve_until_end(mounted: Mount, proxy: Proxy, restarts: Option<Restarts>, mut signals: Signals) -> ExitResult {
+async fn serve_until_end(mounted: Mount, proxy: Proxy, findings: &Mutex<Findings>, mut signals: Signals) -> ExitResult {
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
-        never = incidents::follow(mounted.fences(), restarts, proxy.clone()) => match never {},
+        never = incidents::follow(mounted.fences(), findings, proxy.clone()) => match never {},
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
         () = proxy.nodes().superseded() => return Err(abandon(mounted)),
     };

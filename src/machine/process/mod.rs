@@ -1,6 +1,7 @@
 //! Processes on this machine: how children are started and ended, and where a process logs.
 
 pub mod children;
+pub mod oom;
 pub mod programs;
 pub mod runtime;
 pub mod system_log;

@@ -2,14 +2,18 @@
 
 use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::fs::{MemfdFlags, memfd_create};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long a program may take to answer a question. systemd allows itself 25 seconds.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// mount(8) gives its helpers no `PATH`.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin";
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
@@ -17,23 +21,41 @@ const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns the output. Ctrl-C does not reach the program, so that the caller decides what an interruption means.
 pub fn run(command: &mut Command, limit: Duration) -> ExitResult<String> {
+    let (output, failure) = output(command, limit)?;
+    failure.map_or(Ok(output), Err)
+}
+
+/// The same, but also returns the output of a program that has failed.
+pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Option<ExitError>)> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let what = || format!("cannot run `{line}`");
     let output = memory_file().context(what)?;
     let errors = memory_file().context(what)?;
     command.stdin(Stdio::null()).process_group(0);
+    // systemctl and Podman would report to the service of this process.
+    command.env_remove("NOTIFY_SOCKET");
     command.stdout(output.try_clone().context(what)?).stderr(errors.try_clone().context(what)?);
     let mut child = command.spawn().context(what)?;
     match wait(&mut child, limit).context(what)? {
-        Some(status) if status.success() => text_of(output).context(what),
-        Some(_) => Err(ExitError::failed(format!("`{line}` has failed: {}", text_of(errors).context(what)?))),
+        Some(status) => {
+            let failure = ExitError::failed(format!("`{line}` has failed: {}", text_of(errors).context(what)?));
+            Ok((text_of(output).context(what)?, (!status.success()).then_some(failure)))
+        }
         None => {
             child.kill().context(what)?;
             wait(&mut child, KILL_TIMEOUT).context(what)?;
             Err(ExitError::failed(format!("`{line}` has not ended within {} s", limit.as_secs())))
         }
     }
+}
+
+pub fn find(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|file| file.exists())
+}
+
+pub fn search_path() -> OsString {
+    std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into())
 }
 
 /// Not a pipe, because a daemon that the program leaves behind would keep a pipe open.

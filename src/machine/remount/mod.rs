@@ -12,19 +12,19 @@ mod users;
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host;
+use crate::machine::host::mounts::REMOUNT_LOCK;
 use crate::machine::settings::local::Local;
 use crate::node::DataDirectory;
 use crate::timing::MAJORITY_TIMEOUT_LONG;
 use futures_util::FutureExt;
 use mounts::Mounts;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, fcntl_lock};
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use users::Stopped;
 
-const LOCK: &str = "/run/keelfs-remount.lock";
 /// In a loop over the machines, the previous node may need a moment to catch up.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,9 +38,9 @@ pub struct Remounted {
 /// Only for root. `force`: also restart a node that the majority needs. `show_step` gets a line before each stop and start.
 pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
-    let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(LOCK);
-    let lock = lock.context(|| format!("cannot open {LOCK}"))?;
-    flock(&lock, FlockOperation::NonBlockingLockExclusive)
+    let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(REMOUNT_LOCK);
+    let lock = lock.context(|| format!("cannot open {REMOUNT_LOCK}"))?;
+    fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| ExitError::failed("another `keelfs remount` runs: wait for its end"))?;
     let mounts = Mounts::wanted()?;
     check(&mounts, local, force)

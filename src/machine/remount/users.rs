@@ -4,11 +4,13 @@
 //! jobs, as those of sshd and cron do.
 
 use super::mounts::Mounts;
+use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::containers::must_keep_running;
-use crate::machine::host::engines::{Container, Engine};
+use crate::machine::host::engines::{self, Container, Engine};
 use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::host::mount_users::{self, MountUser};
+use crate::machine::host::swarm;
 use crate::machine::host::units::{self, Unit};
 use std::time::Duration;
 
@@ -28,11 +30,11 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         return Err(ExitError::failed(why));
     }
     let mut users = mount_users::find(&mounts.entries());
-    if let Some(paused) = containers("paused", mounts, &users)?.first() {
+    let containers = containers(mounts, &users)?;
+    if let Some(paused) = containers.iter().find(|container| container.status == "paused") {
         let why = format!("the container {} uses the mount, and is paused: unpause or stop it", paused.name);
         return Err(ExitError::failed(why));
     }
-    let containers = containers("running", mounts, &users)?;
     // A service may have started such a container, and would stop it.
     if services.is_empty() {
         check_restartable(&containers)?;
@@ -79,18 +81,19 @@ fn is_kept(unit: &str) -> bool {
     must_keep_running(unit) || unit.starts_with("systemd-")
 }
 
-/// By its sources, a container also counts if its volume is on an earlier mount.
-fn containers(status: &str, mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>> {
-    let points = mounts.points();
-    let mut containers = Vec::new();
-    for engine in Engine::running()? {
-        containers.extend(engine.containers(status)?);
+/// The running containers that use a mount, and those that share their networks, which end with them.
+fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>> {
+    let mut all = Vec::new();
+    for engine in Engine::ALL {
+        all.extend(engine.containers()?.into_iter().flatten().filter(Container::runs));
     }
-    containers.retain(|container| {
+    // By its sources, a container also counts if its volume is on an earlier mount.
+    let (direct, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
         users.iter().any(|user| is_part_of(user, container))
-            || container.sources.iter().any(|source| points.iter().any(|point| source.starts_with(point)))
+            || mounts.points().iter().any(|point| container.has_source_in(point))
     });
-    Ok(containers)
+    others.retain(|other| direct.iter().any(|container| other.shares_network_of(container)));
+    Ok([direct, others].concat())
 }
 
 fn is_part_of(process: &MountUser, container: &Container) -> bool {
@@ -122,7 +125,7 @@ impl<'a> Stopped<'a> {
         units::order("stop", &names, SERVICES_TIMEOUT)?;
         for _ in 0..ROUNDS_MAX {
             may_continue()?;
-            let containers = containers("running", mounts, &mount_users::find(&mounts.entries()))?;
+            let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
             if containers.is_empty() {
                 break;
             }
@@ -138,18 +141,14 @@ impl<'a> Stopped<'a> {
         containers.iter().for_each(|container| self.tell("stopping", &container.name));
         self.containers.retain(|known| containers.iter().all(|container| container.id != known.id));
         self.containers.extend_from_slice(containers);
-        std::thread::scope(|scope| {
-            let stops: Vec<_> = containers.iter().map(|container| scope.spawn(|| container.stop())).collect();
-            stops.into_iter().try_for_each(|stop| stop.join().expect("a stop does not panic"))
-        })
+        engines::in_parallel(containers, Container::stop).into_iter().collect()
     }
 
     /// Returns the failures. None of them keeps the others from starting.
     pub fn start_again(&mut self) -> Vec<ExitError> {
         let mut failures = Vec::new();
-        // A container may need one that has started earlier.
-        self.containers.sort_by(|one, other| one.started_at.cmp(&other.started_at));
-        for container in self.containers.iter().filter(|container| !container.is_task_of_swarm) {
+        self.containers.sort_by_key(Container::start_order);
+        for container in self.containers.iter().filter(|container| container.swarm_service.is_none()) {
             self.tell("starting", &container.name);
             failures.extend(container.start().err());
         }
@@ -164,10 +163,23 @@ impl<'a> Stopped<'a> {
             }
         }
         failures.extend(units::order("start", &awaited, SERVICES_TIMEOUT).err());
+        self.containers.iter().for_each(replace_task);
         failures
     }
 
     fn tell(&self, step: &str, name: &str) {
         (self.show_step)(&format!("{step} {name}"));
+    }
+}
+
+/// On a worker, Swarm cannot be asked. The new mount then reports a task that has not come back.
+fn replace_task(container: &Container) {
+    if let Some(service) = &container.swarm_service
+        && swarm::replace(container, service).is_err()
+    {
+        warn(&format!(
+            "cannot check whether Swarm replaces the task of {service}. If `docker service ls` on a manager shows too \
+             few replicas, run `docker service update --force {service}` there"
+        ));
     }
 }

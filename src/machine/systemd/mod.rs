@@ -7,9 +7,8 @@ pub mod generator;
 mod majority;
 mod notice;
 mod quadlets;
-mod remount;
+pub mod remount;
 pub mod shutdown;
-mod starter;
 mod survivors;
 
 use crate::machine::error::ExitResult;
@@ -19,11 +18,4 @@ use crate::node::DataDirectory;
 
 pub fn retire_if_removed(local: &Local) -> ExitResult {
     if DataDirectory::is_removed(&local.data) { manager::disable_node() } else { Ok(()) }
-}
-
-/// Runs until the process is ended.
-pub fn watch_mounts() -> ExitResult {
-    // A slow engine must not delay the repair of a mount.
-    std::thread::spawn(starter::watch);
-    remount::watch()
 }

@@ -1,11 +1,14 @@
-//! Programs that mounts refuse after a loss, or have restarted.
+//! Programs that mounts refuse after a loss, have restarted, or cannot bring back.
 
-use super::losses::{NOTICE_TIME, seconds_of};
+use super::losses::seconds_of;
 use super::problem::{Problem, Severity};
 use crate::fs::Incident;
 use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// A program that does not come back has a warning of its own.
+const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct IncidentReport {
@@ -16,16 +19,21 @@ pub struct IncidentReport {
     pub program: String,
     /// `lost a lock`, `lost changes` or `used a dead mount`.
     pub harm: &'static str,
-    /// If not, the program is still fenced.
+    /// If not, the program is still fenced, or stranded.
     pub restarted: bool,
+    /// Only for a stranded program: what to do. `program` then also says what is wrong.
+    pub advice: Option<String>,
 }
 
 impl From<&Incident> for IncidentReport {
     fn from(incident: &Incident) -> IncidentReport {
+        let name = &incident.program.name;
+        let stranded = incident.is_stranded().then(|| name.split_once("; ").unwrap_or((name, "restart it")));
         IncidentReport {
             client: incident.label.clone(),
             seconds: seconds_of(incident.time),
-            program: incident.program.name.clone(),
+            program: stranded.map_or(&**name, |(what, _)| what).into(),
+            advice: stranded.map(|(_, advice)| advice.into()),
             harm: incident.program.harm.describe(),
             restarted: incident.is_restarted,
         }
@@ -35,17 +43,21 @@ impl From<&Incident> for IncidentReport {
 /// One problem for all programs that have met the same fate together.
 pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
     let have_same_fate = |a: &IncidentReport, b: &IncidentReport| {
-        (&a.client, a.seconds, a.harm, a.restarted) == (&b.client, b.seconds, b.harm, b.restarted)
+        a.advice.is_none() && (&a.client, a.seconds, a.harm, a.restarted) == (&b.client, b.seconds, b.harm, b.restarted)
     };
     incidents.chunk_by(have_same_fate).filter_map(|group| problem(group, now)).collect()
 }
 
 /// `None`: it is too long ago.
 fn problem(group: &[IncidentReport], now: SystemTime) -> Option<Problem> {
-    let IncidentReport { client, seconds, harm, restarted, .. } = group.first()?;
+    let IncidentReport { client, seconds, harm, restarted, advice, .. } = group.first()?;
     let client = printable(client.as_bytes());
     let programs: Vec<_> = group.iter().map(|incident| printable(incident.program.as_bytes())).collect();
     let programs = programs.join(", ");
+    if let Some(advice) = advice {
+        let what = format!("on a mount ({client}), {programs}");
+        return Some(Problem { severity: Severity::Warning, node: None, what, advice: printable(advice.as_bytes()) });
+    }
     if !restarted {
         let what = format!("a mount ({client}) refuses {programs}, which {harm}");
         let advice = "restart what is named, or it can store nothing".into();
@@ -53,8 +65,8 @@ fn problem(group: &[IncidentReport], now: SystemTime) -> Option<Problem> {
     }
     let time = UNIX_EPOCH + Duration::from_secs(*seconds);
     let shown_time = humantime::format_rfc3339_seconds(time);
-    let what = format!("at {shown_time}, a mount ({client}) has killed {programs}, which {harm}");
-    let advice = "its engine or systemd restarts what has a restart policy".into();
+    let what = format!("at {shown_time}, a mount ({client}) has ended {programs}, which {harm}");
+    let advice = "the log of the mount has the details".into();
     let is_recent = now.duration_since(time).unwrap_or_default() < NOTICE_TIME;
     is_recent.then_some(Problem { severity: Severity::Notice, node: None, what, advice })
 }

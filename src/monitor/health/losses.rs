@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A loss needs attention for as long as its alert fires. Afterwards it is a notice, for an operator who was away.
 const WARNING_TIME: Duration = Duration::from_secs(3600);
-pub const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
+const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The last second that has a year of four digits.
 const SECONDS_MAX: i64 = 253_402_300_799;
 

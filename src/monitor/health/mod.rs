@@ -52,4 +52,4 @@ pub use setup::setup;
 pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, State, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};
-pub use work::{Rate, Rates};
+pub use work::{Rate, Rates, value};

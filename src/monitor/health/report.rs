@@ -283,7 +283,8 @@ async fn gather_with_metrics(
         }
         // A query counts as a read, so it is made only if there is something to find.
         let has_some = |series| metrics.as_deref().and_then(|metrics| value(metrics, series)) > Some(0.0);
-        if has_some("keelfs_fenced_programs") || has_some("keelfs_restarted_programs") {
+        if ["keelfs_fenced_programs", "keelfs_stranded_programs", "keelfs_restarted_programs"].into_iter().any(has_some)
+        {
             let incidents = client.incidents_of(id, address, deadline).await.unwrap_or_default();
             report.incidents = incidents.iter().map(IncidentReport::from).collect();
         }

@@ -240,8 +240,11 @@ fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -
     let losses = state.recorded_losses().count() + state.overdue_holders().count();
     writer.gauge("keelfs_losses", "Recorded losses of such mounts, and those that are silent now", losses as u64)?;
     let (restarted, fenced): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
+    let (stranded, fenced): (Vec<_>, Vec<_>) = fenced.into_iter().partition(|incident| incident.is_stranded());
+    let help = "Containers and services that do not run, or do not see their live mount";
+    writer.gauge("keelfs_stranded_programs", help, stranded.len() as u64)?;
     writer.gauge("keelfs_fenced_programs", "Running programs that mounts refuse after a loss", fenced.len() as u64)?;
-    let help = "Recorded containers and services that mounts have killed after a loss";
+    let help = "Recorded containers and services that mounts have ended for a restart";
     writer.gauge("keelfs_restarted_programs", help, restarted.len() as u64)?;
     let holders = [("node", leases.nodes as u64), ("client", leases.clients as u64)];
     writer.gauges(

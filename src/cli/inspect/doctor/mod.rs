@@ -128,7 +128,8 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     let snapshots = schedules.into_iter().chain(access.ok().flatten());
     let own_list = std::fs::read_to_string(NODES).ok().filter(|_| is_own_cluster).and_then(|list| list.parse().ok());
     let members = nodes::reached(&remote, &probes, own_list).await;
-    let findings = [members, nodes::keys(&probes), nodes::disks(&probes), nodes::clocks(&probes)].concat();
+    let mut findings = [members, nodes::keys(&probes), nodes::disks(&probes), nodes::clocks(&probes)].concat();
+    findings.extend(nodes::stranded(&probes));
     findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).chain(snapshots).collect()
 }
 

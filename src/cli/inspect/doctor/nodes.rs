@@ -3,7 +3,9 @@
 use super::finding::{Check, Finding};
 use crate::client::Survey;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, damage, is_witness, setup};
+use crate::monitor::health::{
+    CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, damage, is_witness, setup, value,
+};
 use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
 use crate::raft::Roster;
@@ -170,6 +172,14 @@ pub fn disks(probes: &[Probe]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// The containers and services that the mounts of any machine cannot bring back.
+pub fn stranded(probes: &[Probe]) -> Option<Finding> {
+    let (newest, _) = responding(probes).max_by_key(|(_, status)| status.replica.applied)?;
+    let count = value(newest.metrics.as_ref()?, "keelfs_stranded_programs").filter(|count| *count > 0.0)?;
+    let found = format!("containers and services of the cluster that do not work: {count}");
+    Some(Check::Mounts.bad(found, "run `keelfs status`, which names each of them with a remedy"))
 }
 
 pub fn clocks(probes: &[Probe]) -> Vec<Finding> {

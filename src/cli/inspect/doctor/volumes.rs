@@ -1,4 +1,5 @@
-//! Finds the containers, services and other processes that still use a dead or replaced mount, or a deleted volume.
+//! Finds the containers, services and other processes that still use a dead or replaced mount, a deleted volume, or the
+//! local directory under a mount.
 
 use super::finding::{Check, Finding};
 use crate::fuse::proc;
@@ -11,7 +12,10 @@ use std::collections::BTreeSet;
 const NAMES_MAX: usize = 20;
 
 pub fn check() -> Vec<Finding> {
-    [on_dead_mounts(), on_replaced_mounts(), on_deleted_volumes()].into_iter().flatten().collect()
+    [on_dead_mounts(), on_replaced_mounts(), on_local_directories(), on_deleted_volumes()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn on_dead_mounts() -> Option<Finding> {
@@ -36,6 +40,16 @@ fn on_replaced_mounts() -> Option<Finding> {
     Some(Check::Mounts.bad(
         format!("a mount that another one has replaced is still used by {users}"),
         "restart each of them: the old mount keeps its options and its release",
+    ))
+}
+
+fn on_local_directories() -> Option<Finding> {
+    let devices: BTreeSet<_> = workloads::mounts_of(std::process::id()).iter().map(|mount| mount.device).collect();
+    let is_user = |pid: &u32| devices.iter().any(|device| workloads::table_of(*pid).local_view(*device).is_some());
+    let users = list_of(Workload::all().iter().filter_map(Workload::main_process).filter(is_user))?;
+    Some(Check::Mounts.bad(
+        format!("the local directory under a mount is seen, in place of the mount, by {users}"),
+        "restart each of them. A directory above the mount needs a recursive bind mount, with rslave",
     ))
 }
 

@@ -11,7 +11,7 @@ mkdir /srv/shared/app
 
 # unit NAME STATE [PROPERTY…]
 unit() {
-    printf '%s\n' "Id=$1" LoadState=loaded "ActiveState=$2" StateChangeTimestampMonotonic=1 "${@:3}" >"$MOCKS/units/$1"
+    printf '%s\n' "Id=$1" LoadState=loaded "ActiveState=$2" "${@:3}" >"$MOCKS/units/$1"
 }
 
 # container NAME SOURCE POLICY [ERROR]: it has exited.

@@ -1,10 +1,9 @@
 # shellcheck shell=bash
 keelfs umount /srv/shared
-# This private namespace has copies of the mounts of other tests. The end of one would count as a change, and repeat the starts.
-umount --all --lazy --no-canonicalize --internal-only --types fuse.keelfs || true
-ln -s shared/app /srv/link
+# The directory stays locked, also after a second unmount.
+keelfs umount /srv/shared
+refused 'not permitted' mkdir /srv/shared/app
 container failed /srv/shared/app unless-stopped 'no such file'
-container linked /srv/link always 'no such file'
 container broken /srv/shared/missing always 'no such file'
 container stopped /srv/shared/app always
 container once /srv/shared/app no 'no such file'
@@ -21,25 +20,25 @@ listed dependent.service inactive start dependency
 listed stopped.service failed stop 'done'
 listed finished.service inactive start 'done'
 
-# Each look ends with a question to Docker.
-has_looked() {
-    [ "$(grep -c inspect "$MOCKS/questions")" -ge "$1" ]
+has_asked_docker() {
+    [ "$(wc -l <"$MOCKS/questions")" -ge "$1" ]
 }
 
-keelfs systemd remount &
-pids+=($!)
-soon has_looked 1
-is '' cat "$MOCKS/orders"
-
-# The mount comes in the middle of a look.
-touch "$MOCKS/hold"
-soon test -e "$MOCKS/held"
 systemctl restart keelfs
-soon test -d /srv/shared/app
-rm "$MOCKS/hold"
-soon runs linked
-soon is 3 grep -c broken "$MOCKS/orders"
-soon has_looked $(($(grep -c inspect "$MOCKS/questions") + 2))
-is 'broken broken broken dependent.service failed failed.service linked' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
+soon runs failed
+soon says 'container broken (id-of-broken) has not come back; run' keelfs status
+has_said 'service failed.service has not come back'
+has_said 'needs attention'
+soon has_asked_docker $(($(wc -l <"$MOCKS/questions") + 4))
+is 'broken broken broken dependent.service failed failed.service' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
+
+echo ngnix >>/etc/keelfs/containers
+refused 'lists ngnix.service, which systemd cannot load' keelfs doctor
+has_said 'that do not work: 3'
+
+# The warnings end with their causes.
+echo no >"$MOCKS/containers/broken/policy"
+unit failed.service active
+unit dependent.service active
+soon says healthy keelfs status
 docker stop failed
-docker stop linked

@@ -10,6 +10,7 @@ xargs --delimiter '\n' umount --no-canonicalize --internal-only --lazy <others |
 
 ip link set lo up
 mount -t tmpfs tmpfs /run
+mount -t tmpfs tmpfs /var/lib
 mkdir /run/{cgroup,upper,work,machine}
 mount -t cgroup2 cgroup2 /run/cgroup
 mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work /etc
@@ -17,11 +18,12 @@ mkdir -p /etc/keelfs /run/systemd/system
 printf '%s\n' docker writer idle mapper@.service >/etc/keelfs/containers
 : >/etc/fstab
 
-# Each service is enabled, and has no Restart=.
+# Each service runs, except the engines.
 cat >bin/systemctl <<'END'
-#!/bin/sh
-case $1 in
-    show) printf 'ActiveState=failed\nSubState=failed\nWantedBy=multi-user.target\nRequiredBy=\n' ;;
+#!/bin/bash
+case $* in
+    *dockerd.service | *SystemState) ;;
+    show*) printf 'Id=%s\nLoadState=loaded\nActiveState=active\n\n' "${@:4}" ;;
     *) echo "$*" >>/run/machine/orders ;;
 esac
 END
@@ -75,7 +77,7 @@ id_of() {
 # container NAME DIRECTORY: it sees only this volume.
 container() {
     start "$1" "system.slice/docker-$(id_of "$1" 64).scope" unshare --mount sh -ec \
-        "mount --bind $2 volume; umount -cil mnt other bound || true; exec sleep 600"
+        "mount --bind $2 volume; umount -cil mnt other bound || true; echo mnt other bound | xargs -n 1 mount -t tmpfs none; exec sleep 600"
 }
 
 has_ended() {
@@ -95,6 +97,7 @@ refused "asks for $PWD/mnt, which is not mounted" keelfs doctor --config keelfs.
 
 # --- workloads of every kind
 
+start early "docker/$(id_of early 64)" unshare --mount sleep 600
 mount_at other norestart
 other_server=$server
 mount_at mnt restart,norestart
@@ -103,7 +106,7 @@ echo hello >mnt/www/page
 
 container web mnt/www
 container foreign other/www
-container plain bound
+container plain volume
 start viewer "docker/$(id_of viewer 64)" unshare --mount --propagation slave sleep 600
 start writer system.slice/writer.service sh -c 'exec sleep 600 <mnt/www/page'
 cp "$(command -v sleep)" mnt/sleep
@@ -125,6 +128,7 @@ mkdir other/there
 refused 'deleted or replaced is still used by' keelfs doctor --config keelfs.toml
 has_said "container $(id_of here 12) (sleep)"
 has_said "container $(id_of there 12) (sleep)"
+has_said "in place of the mount, by container $(id_of early 12)"
 has_said "the source of the mount at $PWD/bound was deleted"
 no_match -E "idle|$(id_of web 12)|$(id_of viewer 12)|$(id_of foreign 12)" said
 umount -cil bound
@@ -160,11 +164,11 @@ sleep 3
 still_run web second
 kill -CONT "$node"
 
-for name in web second writer mapper; do
+for name in early web second writer mapper; do
     soon has_ended "$name"
 done
-soon grep -x 'start --no-block -- writer.service' orders
-soon is 4 grep -c 'killed .*, so that it starts anew' mnt.log
+soon grep -x 'restart --no-block -- writer.service' orders
+soon is 5 grep -c 'killed .* for a restart' mnt.log
 grep "killed container $(id_of web 12) (sleep)" mnt.log
 still_run "${innocent[@]}"
 
@@ -186,7 +190,9 @@ has_said "container $(id_of lazy 12) (sleep)"
 no_match "$(id_of fresh 12)" said
 kill_mount "$former"
 soon has_ended lazy
-soon grep "container $(id_of late 12) (sleep) uses a dead mount" mnt.log
+soon grep "container $(id_of late 12) (sleep) does not see the live mount; mount the source" mnt.log
+soon says "container $(id_of late 12)" keelfs status --node "$NODE1"
+has_said 'needs attention'
 still_run fresh late "${innocent[@]}"
 
 # --- without cgroups, the option warns

@@ -1,7 +1,10 @@
 //! Protects the process of a mount from the OOM killer. Its end fails all programs that use the mount, and `memory=`
 //! bounds its size.
 
+use rustix::fs::{Mode, OFlags, open};
 use std::fs;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 const ADJUSTMENT: &str = "/proc/self/oom_score_adj";
 /// As for the system's D-Bus. At -1000, a control group that contains only the mount would hang at its limit.
@@ -18,4 +21,14 @@ pub fn protect() {
             let _ = fs::write(ADJUSTMENT, adjustment.to_string());
         }
     }
+}
+
+/// Keep a child from inheriting the protection.
+pub fn unprotect(command: &mut Command) {
+    let reset = || {
+        let _ = open(ADJUSTMENT, OFlags::WRONLY, Mode::empty()).and_then(|file| rustix::io::write(file, b"0"));
+        Ok(())
+    };
+    // SAFETY: the closure only makes system calls. rustix keeps a short path on the stack.
+    unsafe { command.pre_exec(reset) };
 }

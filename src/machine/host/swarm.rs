@@ -1,0 +1,33 @@
+//! Docker Swarm. Only a manager answers these questions.
+
+use super::engines::{Container, Engine};
+use crate::machine::error::ExitResult;
+use std::time::Duration;
+
+/// Swarm plans a successor as soon as it learns that a task has ended.
+const PLANNING_SECONDS: u32 = 10;
+
+/// Whether fewer tasks run than the service asks for.
+pub fn lacks_tasks(service: &str) -> ExitResult<bool> {
+    let services = Engine::Docker.ask(&["service", "ls", "--format={{.Name}} {{.Replicas}}"])?;
+    Ok(services.lines().any(|line| {
+        let fields: Vec<&str> = line.split([' ', '/']).collect();
+        matches!(fields[..], [name, running, wanted, ..] if name == service && running != wanted)
+    }))
+}
+
+/// Make sure that a stopped task gets a successor. Under the condition `on-failure`, Swarm takes an orderly end for
+/// completion, and only an update of the whole service replaces the task.
+pub fn replace(task: &Container, service: &str) -> ExitResult {
+    let (slot, id) = task.name.rsplit_once('.').unwrap_or_default();
+    let is_successor = |line: &str| line.split_once(' ').is_some_and(|(name, other)| name == slot && other != id);
+    let wanted = ["--filter=desired-state=running", "--filter=desired-state=ready"];
+    let question = [&["service", "ps", "--no-trunc", "--format={{.Name}} {{.ID}}", service][..], &wanted].concat();
+    for _ in 0..PLANNING_SECONDS {
+        if Engine::Docker.ask(&question)?.lines().any(is_successor) {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    Engine::Docker.ask(&["service", "update", "--force", "--detach", "--no-resolve-image", service]).map(drop)
+}

@@ -1,0 +1,199 @@
+//! What to do about one container or service. Where the facts leave a doubt, the rules report and change nothing.
+
+use crate::fs::Harm;
+use serde::{Deserialize, Serialize};
+
+/// systemd repeats the start of a unit by itself, so a unit gets only one start.
+const CONTAINER_STARTS_MAX: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// It runs, and sees the live mount.
+    Works,
+    /// The same, but not for long enough to rule out a crash loop.
+    Young,
+    Faulty(Fault),
+    /// Its supervisor is starting or stopping it.
+    Changing,
+    /// Its engine has tried to start it, in vain.
+    NotStarted,
+    /// A unit is down, although the last order was to start it.
+    Failed,
+    /// It has ended, and not in the way that a stop usually does.
+    Crashed,
+    Stopped,
+    /// Its supervisor cannot be asked.
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It has lost a lock, changes, or open files.
+    Loss(Harm),
+    /// It has lost nothing, but sees a dead mount, or the local directory under the mount.
+    Volume,
+    /// It has such a volume although it began after the mount. A restart would meet the same.
+    LastingVolume,
+    /// It shares the network of a container that has been restarted since.
+    Network,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Policy {
+    /// It is restarted after a failure, and at each boot.
+    Always,
+    OnFailure,
+    Never,
+    /// It has a restart policy, but its owner has told keelfs to leave it alone.
+    Exempt,
+    /// It was started with `--rm`. Whoever did that may start a successor.
+    Disposable,
+    /// Another supervisor, such as Swarm or the kubelet, replaces it.
+    Supervised,
+}
+
+impl Policy {
+    pub fn allows_start(self) -> bool {
+        matches!(self, Policy::Always | Policy::OnFailure)
+    }
+}
+
+/// What is remembered from one check to the next, also across mounts and boots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Record {
+    Runs,
+    /// It ran when the mount failed, and has not worked since.
+    Awaited,
+    /// It ran when the machine went down.
+    BeforeBoot,
+    /// keelfs has ended it, and owes it a start.
+    Ended,
+    /// It has failed while the mount worked.
+    Unrelated,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Facts {
+    pub state: State,
+    pub policy: Policy,
+    pub record: Option<Record>,
+    /// False with `norestart`, and for a container that is paused or exempt.
+    pub may_end: bool,
+    /// How often keelfs has started it since it last worked.
+    pub starts: u32,
+    /// The mount is new, or has just had an outage.
+    pub is_settling: bool,
+}
+
+/// `keelfs status` names the subject of each action from `Report` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    Nothing,
+    KeepReport,
+    Report,
+    Start,
+    Stop,
+    Kill,
+}
+
+/// The action, and the new record.
+pub fn decide(facts: Facts) -> (Action, Option<Record>) {
+    use Record::{Awaited, BeforeBoot, Ended, Runs, Unrelated};
+    let Facts { state, policy, record, starts, is_settling, .. } = facts;
+    let is_awaited = matches!(record, Some(Awaited | BeforeBoot | Ended));
+    let has_policy = policy.allows_start();
+    let start_at_most = |limit| if has_policy && starts < limit { Action::Start } else { Action::Report };
+    match state {
+        State::Unknown => (Action::Nothing, record),
+        State::Works if is_awaited && is_settling => (Action::Nothing, Some(Awaited)),
+        State::Young if is_awaited => (Action::KeepReport, Some(Awaited)),
+        State::Works | State::Young => (Action::Nothing, Some(Runs)),
+        State::Faulty(fault) => cure(fault, facts),
+        State::Changing if is_awaited => (Action::Report, record),
+        State::Changing => (Action::Nothing, record),
+
+        State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => (start_at_most(1), Some(Awaited)),
+        State::Failed => (Action::Nothing, Some(Unrelated)),
+        // No boot starts it, or its owner has removed the policy to keep it down.
+        _ if policy == Policy::Never && (record == Some(BeforeBoot) || starts > 0) => (Action::Nothing, None),
+        _ if record == Some(Ended) => (start_at_most(CONTAINER_STARTS_MAX), record),
+        State::NotStarted if has_policy => (start_at_most(CONTAINER_STARTS_MAX), Some(Awaited)),
+        _ if record == Some(BeforeBoot) && policy == Policy::Always => (start_at_most(CONTAINER_STARTS_MAX), record),
+        _ if record == Some(BeforeBoot) => (Action::Report, record),
+        State::NotStarted | State::Crashed if is_awaited => (Action::Report, record),
+        State::NotStarted | State::Crashed | State::Stopped => (Action::Nothing, None),
+    }
+}
+
+fn cure(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
+    let action = match (fault, facts.policy) {
+        _ if !facts.may_end => Action::Report,
+        (Fault::LastingVolume, _) => Action::Report,
+        (Fault::Loss(_), _) => Action::Kill,
+        // A supervisor could take an orderly end for a completed job.
+        (_, Policy::Supervised) => Action::Kill,
+        // It could not be started again, and may still do useful work.
+        _ if facts.policy == Policy::Never || facts.starts >= CONTAINER_STARTS_MAX => Action::Report,
+        _ => Action::Stop,
+    };
+    let record = match (fault, facts.policy) {
+        // After a partition, the successor usually runs on another machine.
+        (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
+        (_, Policy::Supervised | Policy::Disposable) => facts.record,
+        _ if facts.record == Some(Record::Ended) => facts.record,
+        _ => Some(Record::Awaited),
+    };
+    (action, record)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Action::*, Fault::*, Policy::*, Record::*, State::*, *};
+
+    #[test]
+    fn each_situation_has_its_action() {
+        let new = |state, policy| Facts { state, policy, record: None, may_end: true, starts: 0, is_settling: false };
+        let of = |record, state, policy| Facts { record: Some(record), ..new(state, policy) };
+        let settling = |facts| Facts { is_settling: true, ..facts };
+        let tried = |starts, facts| Facts { starts, ..facts };
+        let fenced = Faulty(Loss(Harm::LostLock));
+        let table = [
+            ("a new user", new(Young, Never), Nothing, Some(Runs)),
+            ("it has come back", of(Ended, Works, Always), Nothing, Some(Runs)),
+            ("it may yet fail", settling(of(Awaited, Works, Always)), Nothing, Some(Awaited)),
+            ("a crash loop, up", of(Ended, Young, Always), KeepReport, Some(Awaited)),
+            ("a crash loop, down", of(Awaited, Changing, Always), Report, Some(Awaited)),
+            ("its engine is down", of(Ended, Unknown, Never), Nothing, Some(Ended)),
+            ("it is fenced", of(Runs, fenced, Never), Kill, Some(Awaited)),
+            ("it is paused", Facts { may_end: false, ..of(Runs, fenced, Always) }, Report, Some(Awaited)),
+            ("an idle volume", new(Faulty(Volume), OnFailure), Stop, Some(Awaited)),
+            ("an idle volume, no policy", new(Faulty(Volume), Never), Report, Some(Awaited)),
+            ("an idle volume, --rm", of(Awaited, Faulty(Volume), Disposable), Stop, Some(Awaited)),
+            ("an idle volume, Swarm", of(Awaited, Faulty(Volume), Supervised), Kill, Some(Awaited)),
+            ("Swarm has failed over", of(Runs, fenced, Supervised), Kill, None),
+            ("Swarm has not replaced it", of(Awaited, Crashed, Supervised), Report, Some(Awaited)),
+            ("no restart helps", new(Faulty(LastingVolume), Always), Report, Some(Awaited)),
+            ("its VPN has restarted", new(Faulty(Network), Always), Stop, Some(Awaited)),
+            ("its VPN keeps restarting", tried(3, new(Faulty(Network), Always)), Report, Some(Awaited)),
+            ("keelfs has stopped it", of(Ended, Stopped, OnFailure), Start, Some(Ended)),
+            ("keelfs has killed it, no policy", of(Ended, Stopped, Never), Report, Some(Ended)),
+            ("its start has failed", tried(2, new(NotStarted, Always)), Start, Some(Awaited)),
+            ("its starts keep failing", tried(3, of(Ended, NotStarted, Always)), Report, Some(Ended)),
+            ("its policy was removed", tried(3, of(Ended, NotStarted, Never)), Nothing, None),
+            ("its owner has stopped it", settling(of(Awaited, Stopped, Always)), Nothing, None),
+            ("its owner may have stopped it", of(Awaited, Crashed, Always), Report, Some(Awaited)),
+            ("it has crashed by itself", of(Runs, Crashed, Always), Nothing, None),
+            ("a boot, always", of(BeforeBoot, Stopped, Always), Start, Some(BeforeBoot)),
+            ("a boot, on failure", of(BeforeBoot, Stopped, OnFailure), Report, Some(BeforeBoot)),
+            ("a boot, exempt", of(BeforeBoot, NotStarted, Exempt), Report, Some(BeforeBoot)),
+            ("a boot, no policy", of(BeforeBoot, Crashed, Never), Nothing, None),
+            ("a unit has lacked the mount", settling(new(Failed, OnFailure)), Start, Some(Awaited)),
+            ("a unit has failed again", tried(1, of(Awaited, Failed, OnFailure)), Report, Some(Awaited)),
+            ("a unit has failed by itself", of(Runs, Failed, OnFailure), Nothing, Some(Unrelated)),
+            ("a unit had failed before", settling(of(Unrelated, Failed, OnFailure)), Nothing, Some(Unrelated)),
+        ];
+        for (situation, facts, action, record) in table {
+            assert_eq!(decide(facts), (action, record), "{situation}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Finds the users of a mount, and their states. The kernel says what runs and what it sees; the engines and systemd
+//! say why the rest does not run. Nothing here sends a request to a live mount.
+
+use super::memory::Records;
+use super::rules::{Fault, Record, State};
+use super::subject::{Key, Subject};
+use crate::fs::Harm;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::engines::{Container, Engine};
+use crate::machine::host::fstab::FstabLine;
+use crate::machine::host::mount_table::{Device, LocalView, Table};
+use crate::machine::host::workloads::{self, Workload};
+use crate::machine::host::{containers, manager, swarm, units};
+use crate::machine::mount::dead_mounts::Search;
+use crate::proxy::since_boot;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+/// After this time, Docker too counts a start as successful.
+const YOUTH: Duration = Duration::from_secs(10);
+/// A successor may run on another machine, where this mount cannot see it. So its absence is reported only for so long.
+const SUCCESSOR_TIME: Duration = Duration::from_secs(60 * 60);
+/// Those of a success, SIGINT, SIGKILL and SIGTERM.
+const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];
+
+pub struct Survey<'a> {
+    pub path: &'a Path,
+    pub device: Device,
+    /// Those of all mounts that were at this path, including the live one.
+    pub devices: BTreeSet<Device>,
+    pub binds: &'a [FstabLine],
+    /// From when on a new container gets the live mount, as time since the boot.
+    pub repaired: Duration,
+    pub is_settling: bool,
+    pub fenced: BTreeMap<Workload, Harm>,
+    pub records: &'a Records,
+}
+
+/// What the engines have answered.
+#[derive(Default)]
+struct Inventory {
+    engines: Vec<Engine>,
+    containers: Vec<Container>,
+    failure: Option<ExitError>,
+}
+
+impl Inventory {
+    fn take() -> Inventory {
+        let mut inventory = Inventory::default();
+        for engine in Engine::ALL {
+            match engine.containers() {
+                Ok(Some(containers)) => {
+                    inventory.engines.push(engine);
+                    inventory.containers.extend(containers);
+                }
+                Ok(None) => {}
+                Err(why) => inventory.failure = Some(why),
+            }
+        }
+        inventory
+    }
+
+    fn provider_of(&self, container: &Container) -> Option<&Container> {
+        self.containers.iter().find(|provider| container.shares_network_of(provider))
+    }
+}
+
+impl Survey<'_> {
+    /// Also returns why some subjects may be missing.
+    pub fn subjects(&self) -> (Vec<Subject>, Option<ExitError>) {
+        let inventory = Inventory::take();
+        let mut search = Search::for_devices(self.devices.clone(), self.device);
+        let workloads = Workload::all();
+        let mut subjects = Vec::new();
+        subjects.extend(workloads.iter().filter_map(|workload| self.running(workload, &inventory, &mut search)));
+        let runs = |id: &str| workloads.iter().any(|workload| workload.container_id() == Some(id));
+        let others = inventory.containers.iter().filter(|container| !runs(&container.id));
+        subjects.extend(others.filter_map(|container| self.not_running(container)));
+        let failure_of_units = self.add_units(&mut subjects).err();
+        for (key, record) in self.records {
+            if subjects.iter().all(|subject| subject.key != *key) {
+                let state = self.state_of_missing(key, *record, &inventory, failure_of_units.is_none());
+                subjects.extend(state.map(|state| Subject::new(key.clone(), state, None, None)));
+            }
+        }
+        (subjects, inventory.failure.or(failure_of_units))
+    }
+
+    /// `None`: it does not use the mount.
+    fn running(&self, workload: &Workload, inventory: &Inventory, search: &mut Search) -> Option<Subject> {
+        let (pid, began) = (workload.main_process()?, workload.began()?);
+        let table = workloads::table_of(pid);
+        let mounts = table.0.iter().filter(|mount| mount.is_ours() && self.devices.contains(&mount.device));
+        let volumes: BTreeSet<_> = mounts.map(|mount| mount.root.to_string_lossy()).collect();
+        let volumes = Vec::from_iter(volumes).join(", ");
+        let container = inventory.containers.iter().find(|container| workload.container_id() == Some(&container.id));
+        let provider = container.and_then(|own| inventory.provider_of(own)).filter(|provider| self.is_user(provider));
+        let key = self.key_of(workload, container).unwrap_or(Key::Volumes(volumes.clone()));
+
+        let is_stranded = provider.is_some_and(|provider| workloads::have_other_networks(pid, provider.pid));
+        let fault = self.fault_of(workload, &key, &table, search).or(is_stranded.then_some(Fault::Network));
+        let state = match fault {
+            None if volumes.is_empty() && provider.is_none() && workload.unit().is_none() => return None,
+            _ if container.is_some_and(|container| !container.runs()) => State::Changing,
+            Some(fault) => State::Faulty(fault),
+            None if workload.is_paused() => return None,
+            None if since_boot() < began + YOUTH => State::Young,
+            None => State::Works,
+        };
+        let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
+        // Only its engine knows whether a container is exempt.
+        let lacks_answer = inventory.failure.is_some() || matches!(subject.key, Key::Container(..));
+        subject.may_end &= container.is_some() || workload.unit().is_some() || !lacks_answer;
+        Some(subject)
+    }
+
+    /// `None`: only its volumes outlast a restart.
+    fn key_of(&self, workload: &Workload, container: Option<&Container>) -> Option<Key> {
+        let is_own = |key: &&Key| matches!(key, Key::Container(_, id) if workload.container_id() == Some(id));
+        match (container, workload.unit()) {
+            (Some(container), _) => key_of(container),
+            (None, Some(unit)) => Some(Key::Unit(unit.into())),
+            (None, None) => self.records.keys().find(is_own).cloned(),
+        }
+    }
+
+    fn fault_of(&self, workload: &Workload, key: &Key, table: &Table, search: &mut Search) -> Option<Fault> {
+        if let Some(harm) = self.fenced.get(workload) {
+            return Some(Fault::Loss(*harm));
+        }
+        let is_older = workload.began()? <= self.repaired;
+        let local_view = table.local_view(self.device);
+        // Without recursion, a bind of a directory above the mount never shows the mount.
+        let is_blind = local_view == Some(LocalView::Inside) || (local_view.is_some() && is_older);
+        let has_wrong_volume = is_blind || search.has_dead_volume(workload.main_process()?);
+        // The files of all processes take long to read.
+        let is_suspect = has_wrong_volume || self.is_settling || self.records.get(key) == Some(&Record::Awaited);
+        let mut hit = if is_suspect { workload.processes() } else { Vec::new() };
+        hit.retain(|pid| search.is_hit(*pid));
+        if !has_wrong_volume && hit.is_empty() {
+            None
+        } else if !is_older {
+            Some(Fault::LastingVolume)
+        } else if hit.iter().any(|pid| search.has_dead_open_file(*pid)) {
+            Some(Fault::Loss(Harm::DeadMount))
+        } else {
+            Some(Fault::Volume)
+        }
+    }
+
+    /// The sources matter if the last mount was of a release that kept no records.
+    fn is_user(&self, container: &Container) -> bool {
+        let mut points = self.binds.iter().map(|bind| &*bind.target).chain([self.path]);
+        key_of(container).is_some_and(|key| self.records.contains_key(&key))
+            || (container.status != "created" && points.any(|point| container.has_source_in(point)))
+    }
+
+    fn not_running(&self, container: &Container) -> Option<Subject> {
+        let key = key_of(container).filter(|key| matches!(key, Key::Container(..)) && self.is_user(container))?;
+        let state = match &*container.status {
+            // Without cgroup v2, or if it contains a node or a mount, a running container is no workload.
+            "running" | "paused" => State::Unknown,
+            "restarting" | "stopping" | "removing" => State::Changing,
+            _ if container.has_error && !container.is_stopped_by_user => State::NotStarted,
+            _ if container.has_error => State::Crashed,
+            _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => State::Stopped,
+            _ => State::Crashed,
+        };
+        Some(Subject::new(key, state, None, Some(container.clone())))
+    }
+
+    /// Add the units that do not run, in place of the processes that they have left.
+    fn add_units(&self, subjects: &mut Vec<Subject>) -> ExitResult {
+        if !manager::has_systemd() {
+            return Ok(());
+        }
+        let mut names = BTreeSet::from_iter(containers::units());
+        for bind in self.binds {
+            names.insert(manager::mount_unit(&bind.target)?);
+        }
+        let keys = self.records.keys().chain(subjects.iter().map(|subject| &subject.key));
+        names.extend(keys.filter_map(|key| if let Key::Unit(name) = key { Some(name.clone()) } else { None }));
+        for unit in units::show(&Vec::from_iter(names))? {
+            let key = Key::Unit(unit.name.clone());
+            let may_have_failed = unit.state == "failed" || self.is_settling || self.records.contains_key(&key);
+            let state = match &*unit.state {
+                _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
+                "activating" | "deactivating" => State::Changing,
+                "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
+                _ => State::Stopped,
+            };
+            subjects.retain(|subject| subject.key != key);
+            subjects.push(Subject::new(key, state, None, None));
+        }
+        Ok(())
+    }
+
+    /// `None`: forget it.
+    fn state_of_missing(&self, key: &Key, record: Record, inventory: &Inventory, has_units: bool) -> Option<State> {
+        let is_recent = since_boot().saturating_sub(self.repaired) < SUCCESSOR_TIME;
+        match key {
+            Key::Unit(_) => (!has_units).then_some(State::Unknown),
+            Key::Container(engine, _) => (!inventory.engines.contains(engine)).then_some(State::Unknown),
+            _ if record == Record::Runs => None,
+            Key::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(State::Unknown),
+            Key::SwarmService(service) => swarm::lacks_tasks(service).unwrap_or(is_recent).then_some(State::Crashed),
+            Key::Volumes(_) => is_recent.then_some(State::Crashed),
+        }
+    }
+}
+
+fn key_of(container: &Container) -> Option<Key> {
+    match container {
+        Container { unit: Some(unit), .. } => Some(Key::Unit(unit.clone())),
+        Container { swarm_service: Some(service), .. } => Some(Key::SwarmService(service.clone())),
+        Container { is_supervised: true, .. } | Container { is_deleted_by_stop: true, .. } => None,
+        _ => Some(Key::Container(container.engine, container.id.clone())),
+    }
+}
