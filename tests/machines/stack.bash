@@ -28,14 +28,23 @@ start_stacks() {
     check_stacks
 }
 
+has_quadlets() {
+    on "$1" test -e /usr/libexec/podman/quadlet
+}
+
 start_podman() {
     local etc=/run/$1/disk/etc
     # A machine cannot raise its limits.
     printf '[containers]\ndefault_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]\n' >"$etc/containers/containers.conf"
+    if ! has_quadlets "$1"; then
+        # The crun of that release insists on raising one.
+        printf '[engine]\nruntime = "runc"\n' >>"$etc/containers/containers.conf"
+    fi
     on "$1" tar -c -C /app . | on "$1" podman import - app
-    on "$1" podman run --detach --name podman --restart unless-stopped --pull never --network none --pids-limit 0 \
+    on "$1" podman run --detach --name podman --restart always --pull never --network none --pids-limit 0 \
         --volume "/srv/shared/$1:/data" app storer /data/podman
-    if on "$1" test -e /usr/libexec/podman/quadlet; then
+    on "$1" systemctl enable --now podman-restart
+    if has_quadlets "$1"; then
         install -D -m 644 --target-directory "$etc/containers/systemd" "$here/compose/quadlet.container"
         on "$1" systemctl daemon-reload
     else
@@ -90,6 +99,7 @@ check_stacks() {
     for machine in "${stack_hosts[@]}"; do
         stores "$machine" "${self_healing[@]}" exempt paused
         await "the user of the VPN on $machine has its network" has_tunnel "$machine"
+        await "the sidecar on $machine runs" container_is "$machine" debugger running
         container_is "$machine" stopped exited || violation "a container that was stopped on $machine has started"
     done
     await "status names no service" names_no_service
@@ -129,6 +139,9 @@ remount_under_stacks() {
 
 fail_boot_under_stack() {
     on keel2 sed -i '1i mistake = true' /etc/keelfs/keelfs.toml
+    on keel2 docker start stopped >>installation
+    sleep 5
+    on keel2 docker stop stopped >>installation
     power_off keel2
     power_on keel2
     await "Docker has started the backup without the mount" container_is keel2 backup running

@@ -1,5 +1,6 @@
 //! Docker and Podman, through their command lines. Only the engine can start a container, and stop it for good.
 
+use super::workloads::namespace_of;
 use super::{manager, units};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::process::oom;
@@ -24,6 +25,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 const EVENT_DELAY: Duration = Duration::from_secs(1);
 /// With the value `false`, a mount neither ends nor starts the container.
 const RESTART_LABEL: &str = "keelfs.restart";
+/// The namespaces that a container can share with another one, and their settings.
+const NAMESPACES: [(&str, &str); 3] = [("net", "NetworkMode"), ("pid", "PidMode"), ("ipc", "IpcMode")];
 const SWARM_LABEL: &str = "com.docker.swarm.service.name";
 const SUPERVISOR_LABELS: [&str; 3] = [SWARM_LABEL, "io.kubernetes.pod.uid", "com.hashicorp.nomad.alloc_id"];
 
@@ -45,13 +48,12 @@ pub struct Container {
     pub exit_code: i64,
     /// The last start has failed. Podman 4.3 does not tell.
     pub has_error: bool,
-    /// Only newer releases of Podman tell.
+    /// `false` if the engine does not tell.
     pub is_stopped_by_user: bool,
     pub has_restart_policy: bool,
-    pub starts_at_boot: bool,
     /// Started with `--rm`.
     pub is_deleted_by_stop: bool,
-    /// It has a named volume, or the network of another container.
+    /// It has a named volume, or a namespace of another container.
     pub needs_others: bool,
     pub is_exempt: bool,
     pub is_supervised: bool,
@@ -59,8 +61,8 @@ pub struct Container {
     /// The unit that creates it at each start, as that of a quadlet does.
     pub unit: Option<String>,
     started_at: String,
-    /// The id or name of the container whose network it uses.
-    network_of: Option<String>,
+    /// The namespaces of other containers that it uses, each with the id or name of that container.
+    joined: Vec<(&'static str, String)>,
     /// The paths of the host that it mounts.
     sources: Vec<PathBuf>,
 }
@@ -110,11 +112,15 @@ impl Engine {
         let label = |name: &str| details["Config"]["Labels"][name].as_str().map(String::from);
         let mounts = details["Mounts"].as_array().into_iter().flatten();
         let policy = text(&settings["RestartPolicy"]["Name"]);
-        let network_of = text(&settings["NetworkMode"]).strip_prefix("container:").map(String::from);
-        let is_stopped_by_user = state["StoppedByUser"] == true;
+        let owner_of = |setting| text(&settings[setting]).strip_prefix("container:").map(String::from);
+        let joined: Vec<_> =
+            NAMESPACES.iter().filter_map(|(kind, setting)| Some((*kind, owner_of(setting)?))).collect();
+        let has_error = !text(&state["Error"]).is_empty();
+        // Docker never gives up such a crash loop by itself.
+        let was_looping = matches!(&*policy, "always" | "unless-stopped") && details["RestartCount"].as_u64() > Some(0);
+        let is_stopped_by_user =
+            state["StoppedByUser"] == true || (self == Engine::Docker && was_looping && !has_error);
         let is_deleted_by_stop = settings["AutoRemove"] == true;
-        // Docker applies `unless-stopped` at boot by itself. Podman has no daemon for that.
-        let is_left_to_us = self == Engine::Podman && policy == "unless-stopped" && !is_stopped_by_user;
         Container {
             engine: self,
             id: text(&details["Id"]),
@@ -122,19 +128,18 @@ impl Engine {
             status: text(&state["Status"]),
             pid: state["Pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(0),
             exit_code: state["ExitCode"].as_i64().unwrap_or(0),
-            has_error: !text(&state["Error"]).is_empty(),
+            has_error,
             is_stopped_by_user,
             has_restart_policy: !matches!(&*policy, "" | "no"),
-            starts_at_boot: policy == "always" || is_left_to_us,
             is_deleted_by_stop,
-            needs_others: network_of.is_some() || mounts.clone().any(|mount| mount["Type"] == "volume"),
+            needs_others: !joined.is_empty() || mounts.clone().any(|mount| mount["Type"] == "volume"),
             is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
             is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
             swarm_service: label(SWARM_LABEL),
             // podman-compose sets this label too, without a unit.
             unit: label("PODMAN_SYSTEMD_UNIT").filter(|_| is_deleted_by_stop),
             started_at: text(&state["StartedAt"]),
-            network_of,
+            joined,
             sources: mounts.map(|mount| text(&mount["Source"]).into()).collect(),
         }
     }
@@ -169,13 +174,23 @@ impl Container {
         self.sources.iter().any(|source| source.starts_with(point))
     }
 
-    pub fn shares_network_of(&self, other: &Container) -> bool {
-        self.network_of.as_ref().is_some_and(|named| *named == other.id || *named == other.name)
+    pub fn joins(&self, other: &Container) -> bool {
+        self.namespaces_from(other).next().is_some()
+    }
+
+    /// Whether both run, but the other one has got new namespaces since this one joined them.
+    pub fn is_left_by(&self, other: &Container) -> bool {
+        let pair = |kind| namespace_of(self.pid, kind).zip(namespace_of(other.pid, kind));
+        self.namespaces_from(other).filter_map(pair).any(|(own, others)| own != others)
+    }
+
+    fn namespaces_from(&self, other: &Container) -> impl Iterator<Item = &'static str> {
+        self.joined.iter().filter(|(_, owner)| *owner == other.id || *owner == other.name).map(|(kind, _)| *kind)
     }
 
     /// A container may need one that has started earlier.
     pub fn start_order(&self) -> impl Ord + use<> {
-        (self.network_of.is_some(), self.started_at.clone())
+        (!self.joined.is_empty(), self.started_at.clone())
     }
 
     /// For a message. The engines allow only plain names.

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
-const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,ControlGroup,Before,RequiredBy,BoundBy,ConsistsOf";
+const PROPERTIES: &str =
+    "--property=Id,LoadState,ActiveState,SubState,Result,ControlGroup,Before,RequiredBy,BoundBy,ConsistsOf";
 
 #[derive(Clone, Debug)]
 pub struct Unit {
     pub name: String,
     /// `active`, `activating`, `inactive`, `failed` and so on.
     pub state: String,
+    /// It has exited without an error, and waits for its next start.
+    pub repeats_after_success: bool,
     /// Empty if the unit has no processes.
     pub cgroup: String,
     /// The units that start after this one.
@@ -37,6 +40,7 @@ impl Unit {
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
+            repeats_after_success: value("SubState") == "auto-restart" && value("Result") == "success",
             cgroup: value("ControlGroup").into(),
             later: list("Before"),
             dependents: [list("RequiredBy"), list("BoundBy"), list("ConsistsOf")].concat(),

@@ -71,6 +71,10 @@ impl Workload {
         }
     }
 
+    pub fn is_of_docker(&self) -> bool {
+        self.container_id().and_then(name_in_docker).is_some()
+    }
+
     /// crun freezes only a cgroup below that of the container.
     pub fn is_paused(&self) -> bool {
         let is_frozen = |file| fs::read(self.cgroup.join(file)).is_ok_and(|value| value.starts_with(b"1"));
@@ -251,10 +255,9 @@ pub fn program_of(pid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&name).trim_end().escape_debug().to_string())
 }
 
-/// `false` if one of the processes has ended.
-pub fn have_other_networks(one: u32, other: u32) -> bool {
-    let network_of = |pid| directory_of(pid).join("ns/net").read_link().ok();
-    network_of(one).zip(network_of(other)).is_some_and(|(one, other)| one != other)
+/// `kind` is `net`, for example. `None`: the process has ended.
+pub fn namespace_of(pid: u32, kind: &str) -> Option<PathBuf> {
+    directory_of(pid).join("ns").join(kind).read_link().ok()
 }
 
 pub fn table_of(pid: u32) -> Table {

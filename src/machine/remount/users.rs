@@ -81,19 +81,23 @@ fn is_kept(unit: &str) -> bool {
     must_keep_running(unit) || unit.starts_with("systemd-")
 }
 
-/// The running containers that use a mount, and those that share their networks, which end with them.
+/// The running containers that use a mount, and those that share their namespaces, which end with them.
 fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>> {
     let mut all = Vec::new();
     for engine in Engine::ALL {
         all.extend(engine.containers()?.into_iter().flatten().filter(Container::runs));
     }
     // By its sources, a container also counts if its volume is on an earlier mount.
-    let (direct, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
+    let (mut pending, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
         users.iter().any(|user| is_part_of(user, container))
             || mounts.points().iter().any(|point| container.has_source_in(point))
     });
-    others.retain(|other| direct.iter().any(|container| other.shares_network_of(container)));
-    Ok([direct, others].concat())
+    let mut affected = Vec::new();
+    while let Some(container) = pending.pop() {
+        pending.extend(others.extract_if(.., |other| other.joins(&container)));
+        affected.push(container);
+    }
+    Ok(affected)
 }
 
 fn is_part_of(process: &MountUser, container: &Container) -> bool {

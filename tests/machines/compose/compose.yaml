@@ -13,6 +13,8 @@ services:
   backup: { <<: *service, container_name: backup, command: storer $VOLUME/backup, volumes: ["/srv:/srv"] }
   vpn: { <<: *service, container_name: vpn, command: storer /data/vpn }
   tunneled: { <<: *service, container_name: tunneled, command: storer /alive, volumes: [], network_mode: "service:vpn" }
+  debugger: { <<: *service, container_name: debugger, command: storer /alive, volumes: [], pid: "service:vpn" }
+  job: { <<: *service, container_name: job, command: [bash, -c, ": >/data/job; sleep 1"] }
   dns: { <<: *service, container_name: dns, command: storer /records/dns, volumes: ["/records:/records"] }
   database:
     <<: *service

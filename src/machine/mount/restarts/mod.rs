@@ -133,7 +133,11 @@ impl Watched {
     fn note_restart(&self, subject: &Subject, action: Action) {
         let verb = if action == Action::Kill { "killed" } else { "stopped" };
         tracing::warn!("{verb} {} for a restart: it {}", subject.name, subject.trouble());
-        let harm = if let State::Faulty(Fault::Loss(harm)) = subject.state { harm } else { Harm::DeadMount };
+        let harm = match subject.state {
+            State::Faulty(Fault::Loss(harm)) => harm,
+            State::Faulty(Fault::Volume) => Harm::DeadMount,
+            _ => return,
+        };
         self.tell(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));
     }
 
@@ -149,6 +153,7 @@ struct Restarts<'a> {
     records: Records,
     saved: Records,
     starts: BTreeMap<Key, u32>,
+    /// With the key of a subject that is restarting.
     problems: BTreeSet<(Option<Key>, String)>,
     /// When each was ended, as time since the boot, while its processes still exist.
     ended: BTreeMap<Workload, Duration>,
@@ -288,7 +293,7 @@ impl Restarts<'_> {
             if *action == Action::KeepReport {
                 problems.extend(self.problems.iter().filter(|(known, _)| *known == key).cloned());
             } else if *action >= Action::Report {
-                problems.insert((key, subject.problem(*action)));
+                problems.insert((key.filter(|_| subject.state == State::Changing), subject.problem(*action)));
             }
         }
         problems.extend(failure.map(|why| (None, format!("some containers or services cannot be checked; {why}"))));

@@ -34,15 +34,14 @@ pub enum Fault {
     Volume,
     /// It has such a volume although it began after the mount. A restart would meet the same.
     LastingVolume,
-    /// It shares the network of a container that has been restarted since.
-    Network,
+    /// It shares a namespace, such as the network, with a container that has been restarted since.
+    Namespace,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// It is restarted after a failure, and at each boot.
-    Always,
-    OnFailure,
+    /// It is a unit, or has a restart policy.
+    Restart,
     Never,
     /// It has a restart policy, but its owner has told keelfs to leave it alone.
     Exempt,
@@ -50,12 +49,6 @@ pub enum Policy {
     Disposable,
     /// Another supervisor, such as Swarm or the kubelet, replaces it.
     Supervised,
-}
-
-impl Policy {
-    pub fn allows_start(self) -> bool {
-        matches!(self, Policy::Always | Policy::OnFailure)
-    }
 }
 
 /// What is remembered from one check to the next, also across mounts and boots.
@@ -89,6 +82,7 @@ pub struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     Nothing,
+    /// If it was reported as restarting.
     KeepReport,
     Report,
     Start,
@@ -101,7 +95,7 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
     use Record::{Awaited, BeforeBoot, Ended, Runs, Unrelated};
     let Facts { state, policy, record, starts, is_settling, .. } = facts;
     let is_awaited = matches!(record, Some(Awaited | BeforeBoot | Ended));
-    let has_policy = policy.allows_start();
+    let has_policy = policy == Policy::Restart;
     let start_at_most = |limit| if has_policy && starts < limit { Action::Start } else { Action::Report };
     match state {
         State::Unknown => (Action::Nothing, record),
@@ -118,8 +112,6 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
         _ if policy == Policy::Never && (record == Some(BeforeBoot) || starts > 0) => (Action::Nothing, None),
         _ if record == Some(Ended) => (start_at_most(CONTAINER_STARTS_MAX), record),
         State::NotStarted if has_policy => (start_at_most(CONTAINER_STARTS_MAX), Some(Awaited)),
-        _ if record == Some(BeforeBoot) && policy == Policy::Always => (start_at_most(CONTAINER_STARTS_MAX), record),
-        _ if record == Some(BeforeBoot) => (Action::Report, record),
         State::NotStarted | State::Crashed if is_awaited => (Action::Report, record),
         State::NotStarted | State::Crashed | State::Stopped => (Action::Nothing, None),
     }
@@ -159,38 +151,38 @@ mod tests {
         let fenced = Faulty(Loss(Harm::LostLock));
         let table = [
             ("a new user", new(Young, Never), Nothing, Some(Runs)),
-            ("it has come back", of(Ended, Works, Always), Nothing, Some(Runs)),
-            ("it may yet fail", settling(of(Awaited, Works, Always)), Nothing, Some(Awaited)),
-            ("a crash loop, up", of(Ended, Young, Always), KeepReport, Some(Awaited)),
-            ("a crash loop, down", of(Awaited, Changing, Always), Report, Some(Awaited)),
+            ("it has come back", of(Ended, Works, Restart), Nothing, Some(Runs)),
+            ("it may yet fail", settling(of(Awaited, Works, Restart)), Nothing, Some(Awaited)),
+            ("a crash loop, up", of(Ended, Young, Restart), KeepReport, Some(Awaited)),
+            ("a crash loop, down", of(Awaited, Changing, Restart), Report, Some(Awaited)),
             ("its engine is down", of(Ended, Unknown, Never), Nothing, Some(Ended)),
             ("it is fenced", of(Runs, fenced, Never), Kill, Some(Awaited)),
-            ("it is paused", Facts { may_end: false, ..of(Runs, fenced, Always) }, Report, Some(Awaited)),
-            ("an idle volume", new(Faulty(Volume), OnFailure), Stop, Some(Awaited)),
+            ("it is paused", Facts { may_end: false, ..of(Runs, fenced, Restart) }, Report, Some(Awaited)),
+            ("an idle volume", new(Faulty(Volume), Restart), Stop, Some(Awaited)),
             ("an idle volume, no policy", new(Faulty(Volume), Never), Report, Some(Awaited)),
             ("an idle volume, --rm", of(Awaited, Faulty(Volume), Disposable), Stop, Some(Awaited)),
             ("an idle volume, Swarm", of(Awaited, Faulty(Volume), Supervised), Kill, Some(Awaited)),
             ("Swarm has failed over", of(Runs, fenced, Supervised), Kill, None),
             ("Swarm has not replaced it", of(Awaited, Crashed, Supervised), Report, Some(Awaited)),
-            ("no restart helps", new(Faulty(LastingVolume), Always), Report, Some(Awaited)),
-            ("its VPN has restarted", new(Faulty(Network), Always), Stop, Some(Awaited)),
-            ("its VPN keeps restarting", tried(3, new(Faulty(Network), Always)), Report, Some(Awaited)),
-            ("keelfs has stopped it", of(Ended, Stopped, OnFailure), Start, Some(Ended)),
+            ("no restart helps", new(Faulty(LastingVolume), Restart), Report, Some(Awaited)),
+            ("its VPN has restarted", new(Faulty(Namespace), Restart), Stop, Some(Awaited)),
+            ("its VPN keeps restarting", tried(3, new(Faulty(Namespace), Restart)), Report, Some(Awaited)),
+            ("keelfs has stopped it", of(Ended, Stopped, Restart), Start, Some(Ended)),
             ("keelfs has killed it, no policy", of(Ended, Stopped, Never), Report, Some(Ended)),
-            ("its start has failed", tried(2, new(NotStarted, Always)), Start, Some(Awaited)),
-            ("its starts keep failing", tried(3, of(Ended, NotStarted, Always)), Report, Some(Ended)),
+            ("its start has failed", tried(2, new(NotStarted, Restart)), Start, Some(Awaited)),
+            ("its starts keep failing", tried(3, of(Ended, NotStarted, Restart)), Report, Some(Ended)),
             ("its policy was removed", tried(3, of(Ended, NotStarted, Never)), Nothing, None),
-            ("its owner has stopped it", settling(of(Awaited, Stopped, Always)), Nothing, None),
-            ("its owner may have stopped it", of(Awaited, Crashed, Always), Report, Some(Awaited)),
-            ("it has crashed by itself", of(Runs, Crashed, Always), Nothing, None),
-            ("a boot, always", of(BeforeBoot, Stopped, Always), Start, Some(BeforeBoot)),
-            ("a boot, on failure", of(BeforeBoot, Stopped, OnFailure), Report, Some(BeforeBoot)),
+            ("its owner has stopped it", settling(of(Awaited, Stopped, Restart)), Nothing, None),
+            ("its owner may have stopped it", of(Awaited, Crashed, Restart), Report, Some(Awaited)),
+            ("it has crashed by itself", of(Runs, Crashed, Restart), Nothing, None),
+            ("a stop just before a boot", of(BeforeBoot, Stopped, Restart), Nothing, None),
+            ("a boot has not started it", of(BeforeBoot, Crashed, Restart), Report, Some(BeforeBoot)),
             ("a boot, exempt", of(BeforeBoot, NotStarted, Exempt), Report, Some(BeforeBoot)),
             ("a boot, no policy", of(BeforeBoot, Crashed, Never), Nothing, None),
-            ("a unit has lacked the mount", settling(new(Failed, OnFailure)), Start, Some(Awaited)),
-            ("a unit has failed again", tried(1, of(Awaited, Failed, OnFailure)), Report, Some(Awaited)),
-            ("a unit has failed by itself", of(Runs, Failed, OnFailure), Nothing, Some(Unrelated)),
-            ("a unit had failed before", settling(of(Unrelated, Failed, OnFailure)), Nothing, Some(Unrelated)),
+            ("a unit has lacked the mount", settling(new(Failed, Restart)), Start, Some(Awaited)),
+            ("a unit has failed again", tried(1, of(Awaited, Failed, Restart)), Report, Some(Awaited)),
+            ("a unit has failed by itself", of(Runs, Failed, Restart), Nothing, Some(Unrelated)),
+            ("a unit had failed before", settling(of(Unrelated, Failed, Restart)), Nothing, Some(Unrelated)),
         ];
         for (situation, facts, action, record) in table {
             assert_eq!(decide(facts), (action, record), "{situation}");

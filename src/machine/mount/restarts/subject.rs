@@ -51,7 +51,7 @@ impl Subject {
             (Key::Volumes(volumes), ..) => format!("the container that used {volumes}"),
         };
         let policy = match (&key, &container) {
-            (Key::Unit(_), _) => Policy::OnFailure,
+            (Key::Unit(_), _) => Policy::Restart,
             (_, Some(container)) => policy_of(container),
             _ => Policy::Supervised,
         };
@@ -85,7 +85,7 @@ impl Subject {
             return Ok(Ending::ByOwner);
         }
         // A named volume stays dead until its last user has ended. So its users start at the next check.
-        if container.needs_others || !self.policy.allows_start() {
+        if container.needs_others || self.policy != Policy::Restart {
             return Ok(Ending::Ended);
         }
         Ok(container.start().map_or(Ending::Ended, |()| Ending::Restarted))
@@ -103,7 +103,7 @@ impl Subject {
         match self.state {
             State::Faulty(Fault::Loss(harm)) => harm.describe(),
             State::Faulty(Fault::Volume | Fault::LastingVolume) => "does not see the live mount",
-            State::Faulty(Fault::Network) => "has lost the network that it shares",
+            State::Faulty(Fault::Namespace) => "has lost the network or another namespace that it shares",
             _ => "has not come back",
         }
     }
@@ -129,6 +129,7 @@ impl Subject {
                 State::Faulty(_) => format!("run `{}`", container.command_line("restart")),
                 _ => format!("run `{}`, or remove it", container.command_line("start")),
             },
+            (Key::Container(Engine::Docker, _), None) => "Docker does not answer: run `systemctl start docker`".into(),
             _ if self.workload.is_some() => "have its supervisor replace it, as with `kubectl delete pod`".into(),
             _ => "start it again, unless it now runs on another machine".into(),
         };
@@ -145,7 +146,6 @@ fn policy_of(container: &Container) -> Policy {
         Container { is_deleted_by_stop: true, .. } => Policy::Disposable,
         Container { has_restart_policy: false, .. } => Policy::Never,
         Container { is_exempt: true, .. } => Policy::Exempt,
-        Container { starts_at_boot: true, .. } => Policy::Always,
-        _ => Policy::OnFailure,
+        _ => Policy::Restart,
     }
 }

@@ -60,18 +60,15 @@ impl Inventory {
         }
         inventory
     }
-
-    fn provider_of(&self, container: &Container) -> Option<&Container> {
-        self.containers.iter().find(|provider| container.shares_network_of(provider))
-    }
 }
 
 impl Survey<'_> {
     /// Also returns why some subjects may be missing.
     pub fn subjects(&self) -> (Vec<Subject>, Option<ExitError>) {
+        // In this order, so that the engines know each of their workloads.
+        let workloads = Workload::all();
         let inventory = Inventory::take();
         let mut search = Search::for_devices(self.devices.clone(), self.device);
-        let workloads = Workload::all();
         let mut subjects = Vec::new();
         subjects.extend(workloads.iter().filter_map(|workload| self.running(workload, &inventory, &mut search)));
         let runs = |id: &str| workloads.iter().any(|workload| workload.container_id() == Some(id));
@@ -95,18 +92,21 @@ impl Survey<'_> {
         let volumes: BTreeSet<_> = mounts.map(|mount| mount.root.to_string_lossy()).collect();
         let volumes = Vec::from_iter(volumes).join(", ");
         let container = inventory.containers.iter().find(|container| workload.container_id() == Some(&container.id));
-        let provider = container.and_then(|own| inventory.provider_of(own)).filter(|provider| self.is_user(provider));
+        let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
+        let providers: Vec<_> = inventory.containers.iter().filter(is_provider).collect();
         let key = self.key_of(workload, container).unwrap_or(Key::Volumes(volumes.clone()));
 
-        let is_stranded = provider.is_some_and(|provider| workloads::have_other_networks(pid, provider.pid));
-        let fault = self.fault_of(workload, &key, &table, search).or(is_stranded.then_some(Fault::Network));
+        let is_stranded = container.is_some_and(|own| providers.iter().any(|provider| own.is_left_by(provider)));
+        let fault = self.fault_of(workload, &key, &table, search).or(is_stranded.then_some(Fault::Namespace));
         let state = match fault {
-            None if volumes.is_empty() && provider.is_none() && workload.unit().is_none() => return None,
+            None if volumes.is_empty() && providers.is_empty() && workload.unit().is_none() => return None,
             _ if container.is_some_and(|container| !container.runs()) => State::Changing,
             Some(fault) => State::Faulty(fault),
             None if workload.is_paused() => return None,
-            None if since_boot() < began + YOUTH => State::Young,
-            None => State::Works,
+            None if since_boot() >= began + YOUTH => State::Works,
+            // While a container starts, it still has the mounts of the host.
+            None if matches!(key, Key::Volumes(_)) && !self.records.contains_key(&key) => return None,
+            None => State::Young,
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
         // Only its engine knows whether a container is exempt.
@@ -121,6 +121,10 @@ impl Survey<'_> {
         match (container, workload.unit()) {
             (Some(container), _) => key_of(container),
             (None, Some(unit)) => Some(Key::Unit(unit.into())),
+            // With `live-restore`, containers outlive Docker.
+            (None, None) if manager::has_systemd() && workload.is_of_docker() => {
+                Some(Key::Container(Engine::Docker, workload.container_id()?.into()))
+            }
             (None, None) => self.records.keys().find(is_own).cloned(),
         }
     }
@@ -158,12 +162,18 @@ impl Survey<'_> {
 
     fn not_running(&self, container: &Container) -> Option<Subject> {
         let key = key_of(container).filter(|key| matches!(key, Key::Container(..)) && self.is_user(container))?;
+        let has_booted = self.records.get(&key) == Some(&Record::BeforeBoot);
         let state = match &*container.status {
             // Without cgroup v2, or if it contains a node or a mount, a running container is no workload.
             "running" | "paused" => State::Unknown,
+            // A job that repeats.
+            "restarting" if container.exit_code == 0 => State::Works,
             "restarting" | "stopping" | "removing" => State::Changing,
             _ if container.has_error && !container.is_stopped_by_user => State::NotStarted,
             _ if container.has_error => State::Crashed,
+            // Docker applies the restart policies at boot. Podman does not, and forgets who has stopped a container.
+            _ if has_booted && container.engine == Engine::Podman => State::Crashed,
+            _ if has_booted => State::Stopped,
             _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => State::Stopped,
             _ => State::Crashed,
         };
@@ -186,6 +196,7 @@ impl Survey<'_> {
             let may_have_failed = unit.state == "failed" || self.is_settling || self.records.contains_key(&key);
             let state = match &*unit.state {
                 _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
+                "activating" if unit.repeats_after_success => State::Works,
                 "activating" | "deactivating" => State::Changing,
                 "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
                 _ => State::Stopped,
