@@ -46,8 +46,8 @@ if [ "$2" = -- ] || [ "$2" = --now ]; then
     set -- "$1" "$3"
 fi
 # The other units of the package do nothing here.
-case " $*" in
-    *' keelfs-'*) exit 0 ;;
+case $2:${4-} in
+    keelfs-* | --value:keelfs-*) exit 0 ;;
 esac
 case $1 in
     daemon-reload) ;;
