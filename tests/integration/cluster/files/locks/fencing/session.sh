@@ -50,8 +50,14 @@ take_over() {
     soon grep -q committed second.out
 }
 
+# The other threads go on until one thread has handled the signal.
+has_stopped() {
+    no_match '^State:.[^T]' "/proc/$mount"/task/*/status
+}
+
 # The programs try their changes during the pause. The mount must continue even if the take-over fails.
 kill -STOP "$mount"
+soon has_stopped
 touch go
 take_over || true
 echo 'commit;' >&3
