@@ -181,7 +181,9 @@ impl Container {
     /// Whether both run, but the other one has got new namespaces since this one joined them.
     pub fn is_left_by(&self, other: &Container) -> bool {
         let pair = |kind| namespace_of(self.pid, kind).zip(namespace_of(other.pid, kind));
-        self.namespaces_from(other).filter_map(pair).any(|(own, others)| own != others)
+        let differs = self.namespaces_from(other).filter_map(pair).any(|(own, others)| own != others);
+        // A program may also leave a namespace by itself, and would do so again after a restart.
+        differs && other.started_at > self.started_at
     }
 
     fn namespaces_from(&self, other: &Container) -> impl Iterator<Item = &'static str> {
