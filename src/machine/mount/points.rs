@@ -164,8 +164,8 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
 
 /// Whether the node or `/etc/fstab` mounts keelfs at this path when the machine boots.
 pub fn is_permanent(path: &Path) -> bool {
-    let at_boot = fstab::lines().into_iter().filter(|line| !line.has("noauto")).map(|line| line.target);
-    at_boot.chain(mounts::of_node()).any(|point| point == path || absolute(&point).is_ok_and(|point| point == path))
+    fstab::lines().iter().any(|line| line.target == path && !line.has("noauto"))
+        || mounts::of_node().is_some_and(|point| absolute(&point).is_ok_and(|point| point == path))
 }
 
 /// The directory at this path, even if a keelfs mount covers it.
