@@ -11,29 +11,32 @@ mod memory;
 mod rules;
 mod subject;
 mod survey;
+mod watched;
+
+pub use watched::Findings;
 
 use super::overlap::announced_devices;
 use super::{dead_mounts, points};
 use crate::client::Client;
-use crate::fs::{Harm, HitProgram};
+use crate::fs::Harm;
 use crate::fuse::Fences;
 use crate::fuse::table::{MountEntry, mounted_at};
-use crate::machine::host::fstab::FstabLine;
 use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::host::{containers, engines, manager, mounts};
-use crate::proxy::{Proxy, ask, since_boot};
+use crate::proxy::{Proxy, since_boot};
 use crate::timing::MAJORITY_TIMEOUT;
 use memory::Records;
 use parking_lot::Mutex;
 use rules::{Action, Facts, Fault, Record, State};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subject::{Ending, Key, Subject};
 use survey::Survey;
 use tokio::runtime::Handle;
+use watched::Watched;
 
 /// The time between two checks while something changes, and otherwise.
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
@@ -42,15 +45,6 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 const BIND_TIMEOUT: Duration = Duration::from_secs(30);
 /// For this long after a new mount or an outage, a failure still counts as its result.
 const SETTLING_TIME: Duration = Duration::from_secs(15);
-
-/// What the loop has to tell the cluster.
-#[derive(Default)]
-pub struct Findings {
-    /// Each says what is wrong now, and after a semicolon what to do.
-    pub problems: Vec<String>,
-    /// The reader removes these.
-    pub restarted: Vec<HitProgram>,
-}
 
 /// Run the loop for the mount that this process serves at `path`, until the result is dropped. Without the option
 /// `restart`, the loop ends nothing, and runs only for the permanent mounts of a host for containers.
@@ -76,75 +70,26 @@ pub fn spawn(
         let (path, tree) = (path.to_owned(), Client::new(proxy.clone(), MAJORITY_TIMEOUT));
         let (runtime, findings) = (Handle::current(), Arc::downgrade(&findings));
         let mount = Watched { path, device, restart, tree, runtime, fences, findings };
-        std::thread::spawn(move || mount.watch());
+        std::thread::spawn(move || watch(&mount));
     }
     findings
 }
 
-struct Watched {
-    path: PathBuf,
-    device: Device,
-    restart: bool,
-    tree: Client,
-    runtime: Handle,
-    fences: Fences,
-    findings: Weak<Mutex<Findings>>,
-}
-
-impl Watched {
-    fn watch(&self) {
-        if !(self.restart || (containers::are_chosen() && points::is_permanent(&self.path))) {
-            return;
+fn watch(mount: &Watched) {
+    if !(mount.restart || (containers::are_chosen() && points::is_permanent(&mount.path))) {
+        return;
+    }
+    let mut restarts = Restarts::new(mount);
+    let (mut checked, mut cgroups) = (Instant::now(), None);
+    while mount.findings.strong_count() > 0 {
+        // The number changes when a container or a service starts or ends.
+        let former_cgroups = std::mem::replace(&mut cgroups, workloads::cgroup_count());
+        let is_due = cgroups != former_cgroups || checked.elapsed() >= INTERVAL_MAX;
+        if is_due || restarts.is_busy() || !mount.fenced().is_empty() {
+            restarts.check();
+            checked = Instant::now();
         }
-        let mut restarts = Restarts::new(self);
-        let (mut checked, mut cgroups) = (Instant::now(), None);
-        while self.findings.strong_count() > 0 {
-            // The number changes when a container or a service starts or ends.
-            let former_cgroups = std::mem::replace(&mut cgroups, workloads::cgroup_count());
-            let is_due = cgroups != former_cgroups || checked.elapsed() >= INTERVAL_MAX;
-            if is_due || restarts.is_busy() || !self.fenced().is_empty() {
-                restarts.check();
-                checked = Instant::now();
-            }
-            std::thread::sleep(INTERVAL_MIN);
-        }
-    }
-
-    fn fenced(&self) -> BTreeMap<Workload, Harm> {
-        let processes = self.fences.processes().into_iter();
-        processes.filter_map(|process| Some((Workload::of_process(process.pid)?, process.program.harm))).collect()
-    }
-
-    fn has_majority(&self) -> bool {
-        let tree = self.tree.clone();
-        let answer = async move { tokio::time::timeout(MAJORITY_TIMEOUT, tree.ask(ask::resolve(b"/"))).await };
-        // In a task, because the runtime may end meanwhile.
-        matches!(self.runtime.block_on(self.runtime.spawn(answer)), Ok(Ok(Ok(_))))
-    }
-
-    fn is_mounted_at(&self, path: &Path) -> bool {
-        mounted_at(path).is_some_and(|mount| mount.device_numbers() == Some(self.device))
-    }
-
-    fn binds(&self) -> Vec<FstabLine> {
-        mounts::of_fstab().into_iter().filter(|line| line.is_bind() && line.source.starts_with(&self.path)).collect()
-    }
-
-    fn note_restart(&self, subject: &Subject, action: Action) {
-        let verb = if action == Action::Kill { "killed" } else { "stopped" };
-        tracing::warn!("{verb} {} for a restart: it {}", subject.name, subject.trouble());
-        let harm = match subject.state {
-            State::Faulty(Fault::Loss(harm)) => harm,
-            State::Faulty(Fault::Volume) => Harm::DeadMount,
-            _ => return,
-        };
-        self.tell(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));
-    }
-
-    fn tell(&self, change: impl FnOnce(&mut Findings)) {
-        if let Some(findings) = self.findings.upgrade() {
-            change(&mut findings.lock());
-        }
+        std::thread::sleep(INTERVAL_MIN);
     }
 }
 
@@ -152,6 +97,7 @@ struct Restarts<'a> {
     mount: &'a Watched,
     records: Records,
     saved: Records,
+    /// See [`Facts::starts`].
     starts: BTreeMap<Key, u32>,
     /// With the key of a subject that is restarting.
     problems: BTreeSet<(Option<Key>, String)>,
@@ -163,6 +109,7 @@ struct Restarts<'a> {
     available: Option<Instant>,
     /// When the bind mounts were back, as time since the boot.
     repaired: Option<Duration>,
+    /// The last check has ended or started something.
     has_acted: bool,
 }
 
