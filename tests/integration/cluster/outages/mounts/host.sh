@@ -3,7 +3,7 @@
 mkdir srv
 mounted srv/shared "$NODE1" -o hard
 echo text >srv/shared/small
-sleep 600 <srv/shared/small &
+sleep 600 3<srv/shared/small &
 idle=$!
 python3 "$SOURCES/outages/mounts/crowd.py" srv/shared &
 crowd=$!
