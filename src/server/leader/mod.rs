@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use keelfs_base::limits::COMMAND_BYTES_MAX;
+use keelfs_base::timing::{ELECTION_TIMEOUT_MAX, HEARTBEAT_INTERVAL};
 use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Identity, NodeId};
 use keelfs_protocol::links::{Lane, Links, To, lost};
@@ -21,10 +22,12 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 /// How long the leader may take to return how many bytes can be written.
 const WRITABLE_TIME: Duration = Duration::from_secs(2);
+/// A leader whose process has ended is replaced right after the voter lease.
+const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_INTERVAL);
 
 /// What this module uses of a replica. Tests have a scripted one.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
@@ -97,10 +100,11 @@ impl<P: Proposer> LeaderPath<P> {
                 Either::Right(self.propose_at(to, request, body, heard, deadline))
             }
         };
-        tokio::select! {
+        let outcome = tokio::select! {
             outcome = self.while_it_leads(leader, deadline, proposed) => outcome,
             () = cut_off => Err(TryError::Unknown),
-        }
+        };
+        self.after_election(leader, deadline, outcome).await
     }
 
     async fn propose_at(
@@ -141,7 +145,8 @@ impl<P: Proposer> LeaderPath<P> {
             return self.while_it_leads(leader, deadline, here(flush, body)).await;
         };
         let asked = self.links.ask(To { address, node: Some(leader), lane: Lane::Queue }, flush, body, deadline);
-        self.while_it_leads(leader, deadline, asked).await.map(|(receipt, _)| receipt)
+        let receipt = self.while_it_leads(leader, deadline, asked).await.map(|(receipt, _)| receipt);
+        self.after_election(leader, deadline, receipt).await
     }
 
     /// A log index at or above everything that completed before this call; `confirmed`: by a majority.
@@ -155,7 +160,8 @@ impl<P: Proposer> LeaderPath<P> {
                 Either::Right(self.read_index_at(to, confirmed, deadline))
             }
         };
-        match self.while_it_leads(leader, deadline, confirmed).await {
+        let index = self.while_it_leads(leader, deadline, confirmed).await;
+        match self.after_election(leader, deadline, index).await {
             Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
             Err(_) => Err(TryError::Unknown),
             index => index,
@@ -208,6 +214,22 @@ impl<P: Proposer> LeaderPath<P> {
             result = timeout_at(deadline.into(), result) => result.unwrap_or(Err(TryError::Unknown)),
             () = self.is_replaced(leader) => Err(TryError::Unknown),
         }
+    }
+
+    /// If the leader was unreachable, hold the failure back until another node leads. The client then tries again at
+    /// once, instead of after one of its growing pauses.
+    async fn after_election<T>(
+        &self,
+        leader: NodeId,
+        deadline: Instant,
+        result: Result<T, TryError>,
+    ) -> Result<T, TryError> {
+        if matches!(result, Err(TryError::Unavailable(Unavailable::Unreachable))) {
+            // The client must still learn that nothing was proposed, and have time for another node.
+            let time = ELECTION_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
+            let _ = timeout(time, self.is_replaced(leader)).await;
+        }
+        result
     }
 
     /// Resolves when another node is known to lead.

@@ -112,6 +112,20 @@ async fn a_paused_leader_is_left_as_soon_as_another_one_leads() {
 }
 
 #[tokio::test]
+async fn the_failure_of_an_unreachable_leader_waits_for_its_successor() {
+    let (nobody, _reserved) = nobody();
+    let replica = here(Some(1), &[(1, nobody)]);
+    let mut proposed = pin!(propose(&replica, LONG));
+    tokio::select! {
+        biased;
+        () = sleep(SHORT) => {}
+        early = &mut proposed => panic!("{early:?}"),
+    }
+    replica.leader.send_replace(Some(2));
+    assert!(proposed.await.is_err());
+}
+
+#[tokio::test]
 async fn a_node_that_is_cut_off_says_whether_it_may_have_proposed_the_command() {
     let (silent, leader, _guard) = Scripted::start(1, [Act::Hang]).await;
     let cases = [
