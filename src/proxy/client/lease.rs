@@ -9,8 +9,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// A client that asks nothing for this time gives its lease back.
+/// Each change waits for each lease, but a client loses its whole cache with its lease. So a client gives its lease back
+/// when it has asked nothing for this time, and has been told of changes so often since.
 const IDLE_TIME: Duration = Duration::from_secs(10);
+const IDLE_INVALIDATIONS: u32 = 100;
+/// The same in a quiet cluster, where a lease costs only its renewals.
+const QUIET_IDLE_TIME: Duration = Duration::from_secs(60 * 60);
 /// The pause after the node has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a node of an earlier release, which gives none.
@@ -36,6 +40,7 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, wanted: Arc<Not
 async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> Duration {
     let (mut dropped, mut is_new, mut last_used) = (0, true, Instant::now());
     let mut named = None;
+    let mut invalidations = 0;
     loop {
         let sent = Instant::now();
         let renewal = match client.renew_lease(node, number, Some(dropped)).await {
@@ -55,8 +60,12 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
         (dropped, is_new) = (renewal.invalidation.through, false);
         if cache.was_used() {
             last_used = sent;
+            invalidations = 0;
+        } else if renewal.invalidation.objects.is_none_or(|objects| !objects.is_empty()) {
+            invalidations += 1;
         }
-        if last_used.elapsed() >= IDLE_TIME || client.address() != Some(node) {
+        let idle_time = if invalidations < IDLE_INVALIDATIONS { QUIET_IDLE_TIME } else { IDLE_TIME };
+        if last_used.elapsed() >= idle_time || client.address() != Some(node) {
             return Duration::ZERO;
         }
         if let Some((session, first)) = cache.next_change().filter(|(session, _)| named != Some(*session)) {
