@@ -46,8 +46,8 @@ const ELECTION_NS: u64 = 2 * ns(ELECTION_TIMEOUT_MAX);
 pub const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// How long a node waits for a read index from the leader.
 pub const READ_INDEX_TIME: Duration = Duration::from_secs(5);
-/// A new leader that has seen a stamp so recently assumes a fail-over, and does not ask how long the cluster was down.
-pub const DOWNTIME_MIN: Duration = Duration::from_secs(10);
+/// A new leader that has seen a stamp so recently assumes a fail-over, and does not ask how much time has passed.
+pub const DOWNTIME_MIN: Duration = Duration::from_secs(3);
 
 const _: () = assert!(2 * ns(HEARTBEAT_INTERVAL) < ns(ELECTION_TIMEOUT_MIN));
 const _: () = assert!(ns(ELECTION_TIMEOUT_MIN) < ns(ELECTION_TIMEOUT_MAX));
@@ -128,9 +128,13 @@ const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 
 /// The longest time between two renewals of a session.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for a mount at rest, whose session holds nothing.
+pub const REST_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
+/// A mount at rest that is silent for longer may have failed. This is also the longest time between two ticks.
+pub const REST_TIME_MAX: Duration = Duration::from_secs(150);
 /// How long one renewal may take.
 pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
-/// The longest time without a new log entry while a session or a file can expire.
+/// The longest time without a new log entry while a session or a file can expire soon.
 pub const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// If no entry was committed for so long, renewals may have been lost.
 pub const COMMIT_BREAK_TIME: Duration = Duration::from_secs(5);
@@ -143,7 +147,8 @@ const _: () = assert!(4 * ns(KEEP_ALIVE_INTERVAL) < SESSION_TTL_NS);
 const _: () = assert!(ns(TRY_TIME) < ns(KEEP_ALIVE_TIME));
 const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(COMMIT_BREAK_TIME));
 const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
-const _: () = assert!(SESSION_TTL_NS < COURTESY_NS);
+const _: () = assert!(ns(REST_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(REST_TIME_MAX));
+const _: () = assert!(2 * ns(REST_TIME_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing
 
@@ -159,7 +164,7 @@ pub const LOCK_KILL_AHEAD: Duration = Duration::from_millis(150);
 /// The holder of a lock has a sixth of the lock's lifetime to stop. The lock passes on another sixth later.
 const LOCK_SIXTH_NS_MIN: u64 = *SESSION_LIFETIMES_NS.start() / 6;
 
-// An idle client hears the cluster time with each renewal.
+// An idle client hears the cluster time with each renewal. After a rest, its first command needs a second try.
 const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
 const _: () = assert!(3 * ns(CALLER_ALIVE_TIME) < LOCK_SIXTH_NS_MIN);

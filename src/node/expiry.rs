@@ -17,13 +17,14 @@
 //! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
 //! that: each client then has the full lifetime of a session to return.
 //!
-//! Cost: one entry a second in an idle cluster while there is any deadline. Each session has one.
+//! Cost: one entry a second in an idle cluster while there is any deadline, unless it is at [rest](super::rest).
 
+use super::rest::Rest;
 use crate::fs::{COURTESY_NS, ClusterTime, Command, Request, State};
 use crate::limits::SESSION_TTL_NS;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
-use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME, TICK_INTERVAL};
+use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME, REST_TIME_MAX};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::pin::pin;
@@ -94,8 +95,8 @@ impl Silence {
         }
     }
 
-    fn is_long(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.since) >= TICK_INTERVAL
+    fn length(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.since)
     }
 
     /// Whether every live client had time to renew its session.
@@ -111,15 +112,17 @@ impl Silence {
 /// While this node leads, propose what is due, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
     let mut silence = Silence { last: replica.state().cluster_time(), ..Silence::begin(Instant::now()) };
+    let mut rest = Rest::default();
     let mut more = false;
     while more || stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
         more = false;
         // Cluster time must be read first: the process may be paused between any two of these reads.
         let (time, root, now) = (replica.cluster_time(), replica.state(), Instant::now());
         silence.see(root.cluster_time(), now);
+        rest.see(&root, time.map(|_| replica.members_up_to_date()).unwrap_or_default(), now);
         let Some(time) = time else { continue };
         silence.see_jump(time, now);
-        let commands = match due(&root, time, &silence, now, || !replica.are_disks_full()) {
+        let commands = match due(&root, time, &silence, &rest, now, || !replica.are_disks_full()) {
             Due::Nothing => continue,
             Due::Tick => vec![Command::Tick],
             Due::Commands(commands) => commands,
@@ -131,14 +134,25 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     }
 }
 
-fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant, has_space: impl Fn() -> bool) -> Due {
+fn due(
+    root: &State,
+    time: ClusterTime,
+    silence: &Silence,
+    rest: &Rest,
+    now: Instant,
+    has_space: impl Fn() -> bool,
+) -> Due {
     if root.next_deadline().is_none() {
         return Due::Nothing;
     }
+    // On full disks, a mount must first get the time to notice that it holds a deleted file.
+    let has_courtesy = |session| root.deserves_courtesy(session) && (rest.may_be_resting(session) || has_space());
     let may_be_ended = |command: &Command| match command {
-        Command::EndSession { session, last_seen } if root.deserves_courtesy(*session) && has_space() => {
+        Command::EndSession { session, last_seen } if has_courtesy(*session) => {
             let ns = root.lifetime(*session).unwrap_or(0).max(COURTESY_NS);
-            time.0 >= last_seen.0.saturating_add(ns) && silence.has_listened_for(Duration::from_nanos(ns), now)
+            // A rest looks like a break.
+            let rested = if root.may_rest(*session) { REST_TIME_MAX } else { Duration::ZERO };
+            time.0 >= last_seen.0.saturating_add(ns) && silence.has_listened_for(Duration::from_nanos(ns) - rested, now)
         }
         Command::EndSession { session, .. } => match root.lifetime(*session) {
             Some(ns) => silence.has_listened_for(Duration::from_nanos(ns), now),
@@ -149,7 +163,7 @@ fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant, has_spa
     let commands: Vec<Command> = root.due(time).filter(may_be_ended).take(BATCH_MAX).collect();
     match commands.is_empty() {
         false => Due::Commands(commands),
-        true if silence.is_long(now) => Due::Tick,
+        true if silence.length(now) >= rest.tick_interval(root, time) => Due::Tick,
         true => Due::Nothing,
     }
 }
@@ -171,6 +185,7 @@ async fn propose(replica: &Replica, commands: Vec<Command>) -> bool {
 mod tests {
     use super::*;
     use crate::fs::{LogIndex, Reply, SessionId, Stamp, Timestamp};
+    use crate::timing::TICK_INTERVAL;
     use std::cell::Cell;
     use tokio::time::sleep;
 
@@ -184,20 +199,27 @@ mod tests {
         let now = start + ALL_RENEWED_TIME;
         let silence = |since| Silence { last: at, since, unbroken: start };
         let (long, short) = (silence(now - TICK_INTERVAL), silence(now));
-        assert_eq!(due(&root, at, &long, now, || true), Due::Nothing, "without deadlines no entry is needed");
+        assert_eq!(
+            due(&root, at, &long, &Rest::default(), now, || true),
+            Due::Nothing,
+            "without deadlines no entry is needed"
+        );
         let open = Request::sessionless(Command::OpenSession { label: "test".into() });
         assert_eq!(root.apply(stamp(3, at), &open, 0), Ok(Reply::Session(SessionId(3))));
         let end = ClusterTime(at.0 + crate::limits::SESSION_TTL_NS);
         let before = ClusterTime(end.0 - 1_000_000_000);
         assert_eq!(
-            (due(&root, before, &short, now, || true), due(&root, before, &long, now, || true)),
+            (
+                due(&root, before, &short, &Rest::default(), now, || true),
+                due(&root, before, &long, &Rest::default(), now, || true)
+            ),
             (Due::Nothing, Due::Tick)
         );
         let (ended, after) = (Command::EndSession { session: SessionId(3), last_seen: at }, ClusterTime(end.0 + 1));
-        assert_eq!(due(&root, after, &long, now, || true), Due::Commands(vec![ended]));
+        assert_eq!(due(&root, after, &long, &Rest::default(), now, || true), Due::Commands(vec![ended]));
         let after_break = Silence { unbroken: start + Duration::from_millis(1), ..long };
         assert_eq!(
-            due(&root, after, &after_break, now, || true),
+            due(&root, after, &after_break, &Rest::default(), now, || true),
             Due::Tick,
             "the client may be alive; its renewal was lost"
         );
@@ -226,10 +248,64 @@ mod tests {
         let silence = Silence::begin(Instant::now());
         let ends = |seconds, has_space| {
             let now = silence.since + Duration::from_secs(seconds);
-            matches!(due(&root, ClusterTime(seconds * 1_000_000_000), &silence, now, || has_space), Due::Commands(_))
+            matches!(
+                due(&root, ClusterTime(seconds * 1_000_000_000), &silence, &Rest::default(), now, || has_space),
+                Due::Commands(_)
+            )
         };
         assert_eq!([ends(599, true), ends(600, true)], [false, true]);
         assert_eq!([ends(14, false), ends(15, false)], [false, true]);
+    }
+
+    /// The seconds at which a leader ticks, and at which it ends the session of a mount that falls silent at second 0.
+    /// At `deletion`, another client deletes a file, and the disks are full.
+    fn after_silence(deletion: Option<u64>) -> (Vec<u64>, u64) {
+        use crate::fs::{FORMAT, Ino, Name, NewNode, NodeCommand, Sequence};
+        let name = || Name::new(b"file").unwrap();
+        let mut root = State::new();
+        let apply = |root: &mut State, second: u64, session, command| {
+            let index = root.applied().0 + 1;
+            let request =
+                Request { session: SessionId(session), sequence: Sequence(index), ..Request::sessionless(command) };
+            root.apply(stamp(index, ClusterTime(second * 1_000_000_000)), &request, 0).unwrap();
+            index
+        };
+        apply(&mut root, 0, 0, Command::Node(NodeCommand::Raise { format: FORMAT }));
+        let mount = apply(&mut root, 0, 0, Command::OpenSession { label: "mount".into() });
+        apply(&mut root, 0, mount, Command::RegisterMount(Default::default()));
+        let make = Command::Make { parent: Ino::ROOT, name: name(), node: NewNode::File, mode: 0o600, umask: 0 };
+        apply(&mut root, 0, mount, make);
+        let start = Instant::now();
+        let (mut silence, mut rest, mut ticks) = (Silence::begin(start), Rest::default(), Vec::new());
+        for second in 0..1000 {
+            let (now, time) = (start + Duration::from_secs(second), ClusterTime(second * 1_000_000_000));
+            if deletion == Some(second) {
+                let other = apply(&mut root, second, 0, Command::OpenSession { label: "other".into() });
+                apply(&mut root, second, other, Command::Unlink { parent: Ino::ROOT, name: name(), expected: None });
+                apply(&mut root, second, other, Command::CloseSession);
+            }
+            rest.see(&root, [1].into(), now);
+            match due(&root, time, &silence, &rest, now, || deletion.is_none()) {
+                Due::Nothing => {}
+                Due::Tick => {
+                    apply(&mut root, second, 0, Command::Tick);
+                    ticks.push(second);
+                }
+                Due::Commands(_) => return (ticks, second),
+            }
+            silence.see(root.cluster_time(), now);
+        }
+        panic!("the session never ends");
+    }
+
+    /// Holds [L6].
+    #[test]
+    fn a_mount_at_rest_needs_no_ticks_and_its_session_still_ends() {
+        let (ticks, end) = after_silence(None);
+        assert_eq!(ticks[..3], [1, 150, 151]);
+        assert_eq!(end, 600);
+        assert_eq!(after_silence(Some(100)).1, 120);
+        assert_eq!(after_silence(Some(200)).1, 219);
     }
 
     #[test]
@@ -279,8 +355,8 @@ mod tests {
         let start = Instant::now();
         let mut silence = Silence::begin(start);
         silence.see(ClusterTime(0), start + TICK_INTERVAL);
-        assert!(silence.is_long(start + TICK_INTERVAL));
+        assert_eq!(silence.length(start + TICK_INTERVAL), TICK_INTERVAL);
         silence.see(ClusterTime(1), start + TICK_INTERVAL);
-        assert!(!silence.is_long(start + TICK_INTERVAL));
+        assert_eq!(silence.length(start + TICK_INTERVAL), Duration::ZERO);
     }
 }

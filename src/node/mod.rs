@@ -22,6 +22,7 @@ pub mod members;
 pub mod memory;
 mod moved;
 pub mod notify;
+mod rest;
 pub mod signals;
 pub mod snapshots;
 mod superseded;

@@ -187,6 +187,8 @@ requests! {
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
     /// The answer of a mount.
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
+    /// Whether the session [may rest](fs::State::may_rest), by a state that is not older than `heard`.
+    MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,6 +57,7 @@ pub enum Response {
     Activity(fs::Activity),
     Labels(Vec<String>),
     OpenFiles(Vec<OpenFiles>),
+    Rest(bool),
 }
 
 /// The response to [`Submit`](crate::Submit) on the wire.

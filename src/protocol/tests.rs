@@ -181,7 +181,11 @@ fn requests() -> Vec<Request> {
     ];
     let about_witnesses = changes.map(|change| ChangeMembers { change, wait_ms }.into());
     let about_files = [ListOpenFiles {}.into(), ReportOpenFiles { session: SessionId(7), files: vec![Ino(2)] }.into()];
-    let later = about_users.into_iter().chain(about_witnesses).chain(about_files);
+    let later = about_users.into_iter().chain(about_witnesses).chain(about_files).chain([MayRest {
+        session: SessionId(7),
+        heard: fs::ClusterTime(9),
+    }
+    .into()]);
     requests.into_iter().chain(queries().into_iter().map(query)).chain(later).collect()
 }
 
@@ -273,8 +277,12 @@ fn responses() -> Vec<Response> {
         Response::Receipt(Ok(Box::default())),
     ];
     let open = OpenFiles { label: "c".into(), files: vec![Ino(2)] };
-    let about_users =
-        [Response::Activity(activity()), Response::Labels(vec!["c".into()]), Response::OpenFiles(vec![open])];
+    let about_users = [
+        Response::Activity(activity()),
+        Response::Labels(vec!["c".into()]),
+        Response::OpenFiles(vec![open]),
+        Response::Rest(true),
+    ];
     responses.into_iter().chain(answers().into_iter().map(Ok).map(Response::Answer)).chain(about_users).collect()
 }
 

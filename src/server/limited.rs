@@ -115,6 +115,7 @@ impl Scope<'_> {
                 respond::<ReportOpenFiles>(Ok(()))
             }
             Request::GetOrphans(_)
+            | Request::MayRest(_)
             | Request::ReportOpenFiles(_)
             | Request::AwaitChange(_)
             | Request::GetStatus(_)

@@ -163,6 +163,7 @@ impl Server {
             Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),
             Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
             Request::ListOpenFiles(_) => self.open_files().await,
+            Request::MayRest(question) => self.may_rest(question),
             Request::ReportOpenFiles(report) => self.note_open_files(report),
             Request::GetUsersOfDeleted(get) => self.users_of_deleted(get).await,
             Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
@@ -281,6 +282,12 @@ impl Server {
         let orphans = self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX);
         let body = if self.inner.census.is_running() { Bytes::from_static(b"census") } else { Bytes::new() };
         (respond::<GetOrphans>(Ok(orphans)), body)
+    }
+
+    fn may_rest(&self, MayRest { session, heard }: MayRest) -> Response {
+        // A node that is cut off would not learn that the session has come to hold a deleted file.
+        let (state, is_connected) = (self.inner.replica.state(), self.inner.replica.hears_leader(LEADERLESS_TIME));
+        respond::<MayRest>(Ok(is_connected && state.cluster_time() >= heard && state.may_rest(session)))
     }
 
     async fn open_files(&self) -> Response {

@@ -2,10 +2,12 @@
 //! its session, so the leader lets the session live on while nobody needs anything of it. Whoever does need something
 //! waits no longer than without this courtesy.
 
+use crate::interface::types::REST_FORMAT;
 use crate::state::outages::Courtesy;
 use crate::state::{Entry, State};
 use crate::{
-    Blocked, COURTESY_FORMAT, Cause, Ino, LockHolder, LogIndex, MountProfile, Outcome, Refusal, Reply, SessionId,
+    Blocked, COURTESY_FORMAT, Cause, ClusterTime, Ino, LockHolder, LogIndex, MountProfile, Outcome, Refusal, Reply,
+    SessionId,
 };
 use keelfs_base::limits::MOUNT_PROFILE_BYTES_MAX;
 
@@ -21,6 +23,27 @@ impl State {
         // Others may watch an ephemeral file without a request: it tells them that its client runs.
         let mut ephemerals = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
         is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && ephemerals.next().is_none()
+    }
+
+    pub fn allows_rest(&self) -> bool {
+        self.format >= REST_FORMAT
+    }
+
+    /// Whether this is the session of a mount that holds nothing. Its mount may then rely on courtesy, and renew seldom.
+    pub fn may_rest(&self, session: SessionId) -> bool {
+        let mut reports = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
+        self.allows_rest()
+            && self.deserves_courtesy(session)
+            && !self.delegations.active.contains(&session)
+            && self.locks.inodes_of(session).next().is_none()
+            && self.holds_of(session, Ino(0)).next().is_none()
+            && !reports.any(|(_, incident)| incident.session == session)
+    }
+
+    /// The sessions that may rest, and when each was last renewed.
+    pub fn resting_sessions(&self) -> impl Iterator<Item = (SessionId, ClusterTime)> {
+        let resting = self.outages.courtesies.iter().map(|(id, _)| *id).filter(|id| self.may_rest(*id));
+        resting.filter_map(|id| Some((id, self.sessions.get(&id)?.last_seen)))
     }
 
     pub(crate) fn is_overdue(&self, id: SessionId) -> bool {

@@ -169,13 +169,16 @@ impl State {
         ends.chain(expiries.filter(move |expiry| !has_recalled(expiry)))
     }
 
+    pub fn next_expiry(&self) -> Option<ClusterTime> {
+        self.derived.deadlines.get_min().map(|(deadline, _)| *deadline)
+    }
+
     /// The earliest deadline of an expiry, a session or a schedule, if any.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         let session = self.derived.session_deadlines.get_min().map(|(deadline, _)| *deadline);
-        let expiry = self.derived.deadlines.get_min().map(|(deadline, _)| *deadline);
         session
             .into_iter()
-            .chain(expiry)
+            .chain(self.next_expiry())
             .chain(self.snapshots.schedules.iter().map(|(_, schedule)| schedule.next))
             .min()
     }

@@ -21,6 +21,8 @@ pub const WITNESSES_FORMAT: u32 = 14;
 pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 /// The first format with the commands that `keelfs update` needs for large contents and new files.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
+/// From this format on, all leaders know that an idle cluster makes few entries.
+pub(crate) const REST_FORMAT: u32 = 15;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
 

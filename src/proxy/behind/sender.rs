@@ -18,6 +18,7 @@ use keelfs_base::uptime::since_boot;
 use keelfs_fs::{Cause, Queued, QueuedStep, Receipt, Refusal};
 use keelfs_protocol::{Failure, Flush};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -202,7 +203,9 @@ impl Behind {
         let flush = flight.flush.clone();
         let body = flight.body.clone();
         async move {
-            match self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await {
+            let flushed = self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await;
+            self.shared.is_active.store(true, Relaxed);
+            match flushed {
                 Ok(receipt) => Some(Ok(receipt)),
                 Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => Some(Err(refusal)),
                 Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),

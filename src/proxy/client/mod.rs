@@ -316,6 +316,13 @@ impl Client {
         Ok(Executed { outcome, uncertain: uncertain || so_far })
     }
 
+    /// Whether the node in use has applied the commands of this client, and finds that the session holds nothing.
+    pub(super) async fn may_rest(&self, session: fs::SessionId) -> bool {
+        let (Some(node), Some(heard)) = (self.address(), *self.inner.links.heard.lock()) else { return false };
+        let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
+        matches!(answer, Some((true, _)))
+    }
+
     pub(super) async fn flush(&self, flush: &Flush, body: &Bytes, deadline: Instant) -> Result<fs::Receipt, Failure> {
         let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
         Ok(*self.call(None, Repeat::Patiently, request, body, deadline).await?.response?)

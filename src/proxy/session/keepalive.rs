@@ -3,10 +3,11 @@
 use super::current::State;
 use super::shared::Shared;
 use bytes::Bytes;
-use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME};
+use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME, REST_RENEWAL_INTERVAL};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
 use keelfs_protocol::{GetOrphans, OPEN_FILES_MAX, ReportOpenFiles};
 use std::sync::Weak;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -38,9 +39,13 @@ pub(crate) async fn keep(proxy: Weak<Shared>) {
             Some(session) => shared.orphans_to_answer(session, &mut after, Instant::now() + ORPHANS_TIME).await,
             None => Vec::new(),
         };
-        if session.is_some() && closed.is_empty() && last_sign.elapsed() < KEEP_ALIVE_INTERVAL {
+        if let Some(session) = session
+            && closed.is_empty()
+            && !shared.is_renewal_due(session, last_sign.elapsed()).await
+        {
             continue;
         }
+        shared.is_active.store(false, Relaxed);
         // If there is no session, this opens one.
         let (now, sign) = (Instant::now(), Command::KeepAlive { closed });
         match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + KEEP_ALIVE_TIME).await {
@@ -53,6 +58,7 @@ pub(crate) async fn keep(proxy: Weak<Shared>) {
             Err(_) if matches!(shared.current.state(), State::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
+                shared.is_active.store(true, Relaxed);
                 after = Ino(0);
             }
         }
@@ -60,6 +66,16 @@ pub(crate) async fn keep(proxy: Weak<Shared>) {
 }
 
 impl Shared {
+    /// Each renewal is a write to the disks of all nodes, so a mount that holds nothing renews seldom. Its node is asked
+    /// at each tick, because a deletion by another client makes the session hold an orphan.
+    async fn is_renewal_due(&self, session: SessionId, since_last: Duration) -> bool {
+        if since_last < KEEP_ALIVE_INTERVAL {
+            return false;
+        }
+        let is_idle_mount = self.current.mount.get().is_some() && !self.is_active.load(Relaxed);
+        !(is_idle_mount && since_last < REST_RENEWAL_INTERVAL && self.client.may_rest(session).await)
+    }
+
     /// The next orphans that the cluster asks about and that are not in use here.
     async fn orphans_to_answer(&self, session: SessionId, after: &mut Ino, deadline: Instant) -> Vec<Ino> {
         // Without an answer, the next tick asks again.

@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     /// Set for a mount: lists the files that its programs have open.
     pub(crate) open_files: OnceLock<Box<dyn Fn() -> Vec<Ino> + Send + Sync>>,
     pub(crate) peeks_own_changes: AtomicBool,
+    /// The session may have come to hold something since its last renewal was sent.
+    pub(crate) is_active: AtomicBool,
     in_flight: Semaphore,
 }
 
@@ -43,7 +45,8 @@ impl Shared {
         let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
         let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let (open_files, peeks_own_changes) = (OnceLock::new(), AtomicBool::new(false));
-        Shared { client, current, opens, cache, asked, open_files, peeks_own_changes, in_flight }
+        let is_active = AtomicBool::new(true);
+        Shared { client, current, opens, cache, asked, open_files, peeks_own_changes, is_active, in_flight }
     }
 
     #[inline(never)]
@@ -89,6 +92,9 @@ impl Shared {
         let change = self.cache.get().map(|cache| cache.begin_change(&request));
         let sent = since_boot();
         let executed = self.client.submit(&request, body, deadline).await;
+        if !matches!(command, Command::KeepAlive { .. }) {
+            self.is_active.store(true, Relaxed);
+        }
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }

@@ -1,4 +1,4 @@
-//! Downtime: how much time has passed while no cluster ran.
+//! Downtime: how much time has passed since the last entry, while no cluster ran, or the cluster was at rest.
 //!
 //! Only leaders advance cluster time (`raft::clock`). Without one it stands still, and files that should have expired
 //! during a power failure would expire late by its whole length. So each node records the last cluster time that it has

@@ -33,13 +33,14 @@ use anyhow::Context;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::ELECTION_TIMEOUT_MAX;
 use keelfs_fs::{ClusterTime, LogIndex, NodeStart, Piece, Sequence, SessionId, SnapshotCommand, State};
 use keelfs_log::StorageError;
 use keelfs_net::{AdmissionCheck, NodeId, Start};
 use keelfs_protocol::{Comparison, Member, ReplicaStatus, TryError};
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::{RaftMetrics, ReadPolicy};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -190,6 +191,14 @@ impl Replica {
         }
         let responding = progress::responding(&metrics, within);
         self.parts.voters().have_majority(|node| responding.contains(&node))
+    }
+
+    /// Leader only: the members that respond, and have the whole log.
+    pub fn members_up_to_date(&self) -> BTreeSet<NodeId> {
+        let metrics = self.parts.reports.now();
+        let mut members = progress::responding(&metrics, ELECTION_TIMEOUT_MAX);
+        members.retain(|node| progress::lag(&metrics, *node) == Some(0));
+        members
     }
 
     /// The cluster time now, if this node leads: the stamp that a proposal would get.

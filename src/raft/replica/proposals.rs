@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec::CodecError;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
+use keelfs_base::timing::{COMMAND_AGE_NS_MAX, TICK_INTERVAL};
 use keelfs_fs::{ClusterTime, Command, Outcome, Refusal, Request, SnapshotCommand};
 use keelfs_log::Body;
 use keelfs_net::NodeId;
@@ -18,7 +19,7 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The most bytes of proposals that a leader has in flight: queued, replicated, not applied yet.
 pub(crate) const PROPOSED_BYTES_MAX: usize = 64 << 20;
@@ -77,7 +78,10 @@ impl Replica {
         mut body: Bytes,
         heard: Option<ClusterTime>,
     ) -> Result<Proposed, TryError> {
-        self.leading()?;
+        let leader = self.leading()?;
+        if let Some(heard) = heard {
+            self.tick_if_late(leader, heard).await?;
+        }
         if heard.is_some() && body.is_empty() && request.command.body_length() > 0 {
             let Some(kept) = self.late_bodies.take(&request) else { return Ok(Err(BODY_DROPPED)) };
             body = kept;
@@ -142,6 +146,22 @@ impl Replica {
                 Ok(Ok(Applied::Nothing) | Err(_)) | Err(_) => Err(TryError::Unknown),
             }
         })))
+    }
+
+    /// The barrier judges by the time of the state, and clients hear only that time. At rest, that time stands still.
+    async fn tick_if_late(&self, leader: LeaderId, heard: ClusterTime) -> Result<(), TryError> {
+        self.begin_time(leader).await?;
+        let applied = self.state().cluster_time();
+        let now = self.clock.peek(leader.term, applied, Instant::now());
+        let is_at_rest = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
+        if is_at_rest && heard.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0 {
+            let ticked = self.propose(Request::sessionless(Command::Tick), Bytes::new()).await;
+            // Whatever has become of the tick, the caller's command was not proposed.
+            if ticked.is_err() {
+                return Err(TryError::NotLeader { leader: None });
+            }
+        }
+        Ok(())
     }
 
     fn judged(&self, mut request: Request) -> Request {

@@ -37,7 +37,7 @@ impl Replica {
         let time = confirmed.map_or(applied, |time| time.max(applied));
         let passed = Duration::from_nanos(time.0 - applied.0);
         if passed >= DOWNTIME_MIN {
-            tracing::info!("no cluster has run for {} s, as a majority of the clocks confirms", passed.as_secs());
+            tracing::info!("the last entry is {} s old, as a majority of the clocks confirms", passed.as_secs());
         }
         self.clock.begin(leader.term, time, Instant::now());
         Ok(())

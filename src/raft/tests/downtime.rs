@@ -44,3 +44,17 @@ async fn cluster_time_advances_by_the_downtime_that_a_majority_confirms() {
     cluster.nodes.iter().for_each(|node| node.is_old.store(true, Relaxed));
     assert_eq!(cluster.stop_for([2, 2, 2]).await, 0);
 }
+
+/// Holds [L12].
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_is_late_also_if_no_entry_was_made_meanwhile() {
+    let mut cluster = Cluster::start(1).await;
+    let ino = cluster.put("file", Bytes::new()).await.ino;
+    let leader = cluster.leader().await;
+    let heard = leader.state().cluster_time();
+    tokio::time::sleep(Duration::from_nanos(keelfs_base::timing::COMMAND_AGE_NS_MAX) + Duration::from_secs(1)).await;
+    let request = cluster.request(Command::Append { ino, length: 4 });
+    let propose = |heard| leader.propose_unless_late(request.clone(), body(1, 4), Some(heard));
+    assert_eq!(propose(heard).await, Err(TryError::NotLeader { leader: None }));
+    propose(leader.state().cluster_time()).await.unwrap().unwrap();
+}

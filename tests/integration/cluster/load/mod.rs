@@ -4,3 +4,4 @@ pub mod churn;
 pub mod costs;
 pub mod many_clients;
 pub mod resources;
+pub mod rest;

@@ -1,0 +1,53 @@
+//! Each tick is a synced write on every node, so a cluster at rest makes few of them.
+//!
+//! A cluster is at rest while all its sessions belong to live mounts that hold nothing, and no file expires soon. A new
+//! leader then learns from the other nodes how much time has passed since the last entry (`raft::members::downtime`).
+//! Only a node that has got that entry without delay knows this. So a tick follows whenever a member has caught up.
+
+use crate::fs::{ClusterTime, SessionId, State};
+use crate::net::NodeId;
+use crate::timing::{ALL_RENEWED_TIME, REST_TIME_MAX, TICK_INTERVAL};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The remaining time of a file is shown as of the last entry. So it is too high by at most this part.
+const TICKS_PER_REMAINING_TIME: u32 = 1000;
+
+#[derive(Default)]
+pub(super) struct Rest {
+    /// When each session was last seen to hold nothing, if that was recently.
+    rested: BTreeMap<SessionId, Instant>,
+    up_to_date: BTreeSet<NodeId>,
+    /// A member has caught up while the state had this time.
+    caught_up_at: Option<ClusterTime>,
+}
+
+impl Rest {
+    /// `up_to_date` is empty unless this node leads. So a new leader ticks too, which starts its clock.
+    pub fn see(&mut self, root: &State, up_to_date: BTreeSet<NodeId>, now: Instant) {
+        self.rested.extend(root.resting_sessions().map(|(session, _)| (session, now)));
+        self.rested.retain(|_, at| now < *at + ALL_RENEWED_TIME);
+        if !up_to_date.is_subset(&self.up_to_date) {
+            self.caught_up_at = Some(root.cluster_time());
+        }
+        self.up_to_date = up_to_date;
+    }
+
+    /// Whether a live mount may not have noticed yet that it must renew its session.
+    pub fn may_be_resting(&self, session: SessionId) -> bool {
+        self.rested.contains_key(&session)
+    }
+
+    /// The longest time without an entry.
+    pub fn tick_interval(&self, root: &State, time: ClusterTime) -> Duration {
+        let between = |from: ClusterTime, to: ClusterTime| Duration::from_nanos(to.0.saturating_sub(from.0));
+        let resting = root.resting_sessions().filter(|(_, renewed)| between(*renewed, time) < REST_TIME_MAX);
+        let is_at_rest = root.allows_rest() && resting.count() == root.session_count();
+        if !is_at_rest || self.caught_up_at == Some(root.cluster_time()) {
+            return TICK_INTERVAL;
+        }
+        let for_expiry = root.next_expiry().map(|deadline| between(time, deadline) / TICKS_PER_REMAINING_TIME);
+        for_expiry.unwrap_or(REST_TIME_MAX).clamp(TICK_INTERVAL, REST_TIME_MAX)
+    }
+}
