@@ -10,11 +10,13 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 import calls
+import cas
 import large
 import machine
 import memory
 import places
 import programs
+import rest
 import services
 import witness
 from options import Options
@@ -27,6 +29,8 @@ PARTS: dict[str, Callable[[Options], None]] = {
     "calls": calls.measure,
     "large": large.measure,
     "memory": memory.measure,
+    "cas": cas.measure,
+    "rest": rest.measure,
     "witness": witness.measure,
 }
 JOBS: dict[str, Collection[str]] = {"programs": programs.JOBS, "services": services.JOBS}

@@ -24,8 +24,14 @@ class NodeStatus(TypedDict):
 
 class Cluster:
     def __init__(
-        self, program: str, hosts: Sequence[Host] = (LOOPBACK,) * 5, has_keys: bool = False, witnesses: int = 0
+        self,
+        program: str,
+        hosts: Sequence[Host] = (LOOPBACK,) * 5,
+        has_keys: bool = False,
+        witnesses: int = 0,
+        disks: dict[int, Path] | None = None,
     ) -> None:
+        self.disks = disks or {}
         self.program = program
         self.has_keys = has_keys
         self.directory = new_directory("keelfs")
@@ -49,7 +55,7 @@ class Cluster:
         return ["--tls", self.directory / name]
 
     def start_node(self, cluster_id: str, node: int) -> Server:
-        data = self.directory / f"node-{node}"
+        data = self.disks.get(node, self.directory) / f"node-{node}"
         keelfs = (*self.hosts[node].enter, *self.hosts[node].disk, self.program)
         members = [f"--member={member}={self.addresses[member]}" for member in self.founders]
         keys = self.new_keys("node", f"keys-{node}") or ["--insecure-no-tls"]

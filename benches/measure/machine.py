@@ -15,6 +15,7 @@ from service import newest
 PROGRAMS = {
     "MooseFS": "mfsmount",
     "GlusterFS": "glusterfs",
+    "etcd": "etcd",
     "coreutils": "ls",
     "tar": "tar",
     "rsync": "rsync",
