@@ -24,7 +24,7 @@ use crate::fs::{COURTESY_NS, ClusterTime, Command, Request, State};
 use crate::limits::SESSION_TTL_NS;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
-use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME, REST_TIME_MAX};
+use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME, REST_RENEWAL_INTERVAL, REST_TIME_MAX};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::pin::pin;
@@ -145,14 +145,24 @@ fn due(
     if root.next_deadline().is_none() {
         return Due::Nothing;
     }
-    // On full disks, a mount must first get the time to notice that it holds a deleted file.
-    let has_courtesy = |session| root.deserves_courtesy(session) && (rest.may_be_resting(session) || has_space());
+    // On full disks, the lifetime of a session that has rested counts from the end of its rest.
+    let has_courtesy = |session, renewed| {
+        let lifetime = Duration::from_nanos(SESSION_TTL_NS);
+        let has_just_rested = rest.rested_until(session, renewed).is_some_and(|until| now < until + lifetime);
+        root.deserves_courtesy(session) && (has_just_rested || has_space())
+    };
     let may_be_ended = |command: &Command| match command {
-        Command::EndSession { session, last_seen } if has_courtesy(*session) => {
-            let ns = root.lifetime(*session).unwrap_or(0).max(COURTESY_NS);
-            // A rest looks like a break.
-            let rested = if root.may_rest(*session) { REST_TIME_MAX } else { Duration::ZERO };
-            time.0 >= last_seen.0.saturating_add(ns) && silence.has_listened_for(Duration::from_nanos(ns) - rested, now)
+        Command::EndSession { session, last_seen } if has_courtesy(*session, *last_seen) => {
+            let courtesy = Duration::from_nanos(root.lifetime(*session).unwrap_or(0).max(COURTESY_NS));
+            let silent = Duration::from_nanos(time.0.saturating_sub(last_seen.0));
+            match rest.rested_until(*session, *last_seen) {
+                None => silent >= courtesy && silence.has_listened_for(courtesy, now),
+                // The mount may have been cut off just before its next renewal. A rest also looks like a break.
+                Some(_) => {
+                    silent >= courtesy + REST_RENEWAL_INTERVAL
+                        && silence.has_listened_for(courtesy - REST_TIME_MAX, now)
+                }
+            }
         }
         Command::EndSession { session, .. } => match root.lifetime(*session) {
             Some(ns) => silence.has_listened_for(Duration::from_nanos(ns), now),
@@ -303,9 +313,9 @@ mod tests {
     fn a_mount_at_rest_needs_no_ticks_and_its_session_still_ends() {
         let (ticks, end) = after_silence(None);
         assert_eq!(ticks[..3], [1, 150, 151]);
-        assert_eq!(end, 600);
-        assert_eq!(after_silence(Some(100)).1, 120);
-        assert_eq!(after_silence(Some(200)).1, 219);
+        assert_eq!(end, 720);
+        assert_eq!(after_silence(Some(100)).1, 129);
+        assert_eq!(after_silence(Some(200)).1, 229);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use crate::fs::{ClusterTime, SessionId, State};
 use crate::net::NodeId;
-use crate::timing::{ALL_RENEWED_TIME, REST_TIME_MAX, TICK_INTERVAL};
+use crate::timing::{REST_TIME_MAX, TICK_INTERVAL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,8 +16,8 @@ const TICKS_PER_REMAINING_TIME: u32 = 1000;
 
 #[derive(Default)]
 pub(super) struct Rest {
-    /// When each session was last seen to hold nothing, if that was recently.
-    rested: BTreeMap<SessionId, Instant>,
+    /// The last renewal of each session that has held nothing, and when it was last seen to hold nothing.
+    rested: BTreeMap<SessionId, (ClusterTime, Instant)>,
     up_to_date: BTreeSet<NodeId>,
     /// A member has caught up while the state had this time.
     caught_up_at: Option<ClusterTime>,
@@ -26,17 +26,17 @@ pub(super) struct Rest {
 impl Rest {
     /// `up_to_date` is empty unless this node leads. So a new leader ticks too, which starts its clock.
     pub fn see(&mut self, root: &State, up_to_date: BTreeSet<NodeId>, now: Instant) {
-        self.rested.extend(root.resting_sessions().map(|(session, _)| (session, now)));
-        self.rested.retain(|_, at| now < *at + ALL_RENEWED_TIME);
+        self.rested.extend(root.resting_sessions().map(|(session, renewed)| (session, (renewed, now))));
+        self.rested.retain(|session, _| root.session_exists(*session));
         if !up_to_date.is_subset(&self.up_to_date) {
             self.caught_up_at = Some(root.cluster_time());
         }
         self.up_to_date = up_to_date;
     }
 
-    /// Whether a live mount may not have noticed yet that it must renew its session.
-    pub fn may_be_resting(&self, session: SessionId) -> bool {
-        self.rested.contains_key(&session)
+    /// Until when the mount of this session had no reason to follow up this renewal. `None`: it has not rested since.
+    pub fn rested_until(&self, session: SessionId, renewed: ClusterTime) -> Option<Instant> {
+        self.rested.get(&session).filter(|(since, _)| *since == renewed).map(|(_, until)| *until)
     }
 
     /// The longest time without an entry.

@@ -154,7 +154,9 @@ pub enum Subcommand {
     Status(RemoteArgs),
     /// List the connected mounts and other clients, and what they hold
     #[command(
-        after_help = "The cluster ends a session whose client has been silent for 30 s, and releases what it holds.\n\n\
+        after_help = "The cluster ends a session whose client has been silent for 30 s, and releases what it holds. A mount \
+        has ten minutes while nobody needs what it holds. LAST SEEN counts from a session's last renewal to the newest log \
+        entry. An idle mount that holds nothing renews only every two minutes.\n\n\
         Examples:\n  keelfs sessions\n  keelfs sessions --json | jq '.[] | select(.locked_files > 0)'"
     )]
     Sessions(RemoteArgs),
