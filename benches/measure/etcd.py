@@ -4,7 +4,6 @@ import base64
 import json
 import shutil
 from http.client import HTTPConnection
-from typing import Any
 
 from cluster import PORTS
 from processes import Failure, new_directory, start, wait_for
@@ -42,29 +41,30 @@ class EtcdCounter:
         call(self.connection, "kv/put", {"key": self.key, "value": encoded("0")})
 
     def read(self) -> tuple[int, int]:
-        found = call(self.connection, "kv/range", {"key": self.key})["kvs"][0]
+        found = json.loads(call(self.connection, "kv/range", {"key": self.key}))["kvs"][0]
         return int(found["mod_revision"]), int(base64.b64decode(found["value"]))
 
     def swap(self, version: int, value: int) -> bool:
         unchanged = {"key": self.key, "target": "MOD", "mod_revision": version}
         put = {"request_put": {"key": self.key, "value": encoded(str(value))}}
-        return bool(call(self.connection, "kv/txn", {"compare": [unchanged], "success": [put]}).get("succeeded"))
+        response = call(self.connection, "kv/txn", {"compare": [unchanged], "success": [put]})
+        return bool(json.loads(response).get("succeeded"))
 
 
 def is_follower(port: int) -> bool:
     try:
-        status = call(HTTPConnection("127.0.0.1", port, timeout=5), "maintenance/status", {})
+        status = json.loads(call(HTTPConnection("127.0.0.1", port, timeout=5), "maintenance/status", {}))
     except OSError:
         return False
     return status.get("leader") not in (None, status["header"]["member_id"])
 
 
-def call(connection: HTTPConnection, method: str, request: object) -> Any:
+def call(connection: HTTPConnection, method: str, request: object) -> bytes:
     connection.request("POST", f"/v3/{method}", json.dumps(request).encode())
     response = connection.getresponse()
     if response.status != 200:
         raise Failure(f"etcd has refused {method}: {response.read()!r}")
-    return json.load(response)
+    return response.read()
 
 
 def encoded(text: str) -> str:
