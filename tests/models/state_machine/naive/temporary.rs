@@ -4,8 +4,9 @@ use super::Naive;
 use keelfs_fs::*;
 use std::collections::BTreeMap;
 
-/// For each inode, the folder of each of its names, sorted.
-type Folders = BTreeMap<Ino, Vec<Option<Ino>>>;
+/// For each inode, the directory and the folder of each of its names.
+type Folders = BTreeMap<Ino, Vec<Place>>;
+type Place = (Ino, Option<Ino>);
 
 impl Naive {
     pub(super) fn set_default_ttl(&mut self, ino: Ino, ttl_ns: u64, is_inside: bool) -> Outcome {
@@ -34,14 +35,21 @@ impl Naive {
     }
 
     pub(super) fn folders_by_name(&self) -> Folders {
-        self.nodes.iter().filter(|(_, node)| node.is_temporary).map(|(ino, _)| (*ino, self.folders(*ino))).collect()
+        let places = |ino| self.names(ino).iter().map(|(parent, _)| (*parent, self.folder_of(*parent))).collect();
+        self.nodes.iter().filter(|(_, node)| node.is_temporary).map(|(ino, _)| (*ino, places(*ino))).collect()
     }
 
-    /// Keep each inode that has more names in some folder, or outside, than before.
+    /// Keep each inode that has more names in some folder, or outside, than before. An exchange can leave these numbers
+    /// as they are, so also keep an inode whose directory has changed its folder.
     pub(super) fn keep_what_has_left(&mut self, before: &Folders) {
         for (ino, now) in self.folders_by_name() {
-            let count = |folders: &[Option<Ino>], folder| folders.iter().filter(|it| *it == folder).count();
-            if now.iter().any(|folder| count(&now, folder) > count(&before[&ino], folder)) {
+            let before = &before[&ino];
+            let count = |places: &[Place], folder| places.iter().filter(|(_, other)| *other == folder).count();
+            let has_left = |(parent, folder): &Place| {
+                count(&now, *folder) > count(before, *folder)
+                    || before.iter().any(|(directory, former)| directory == parent && former != folder)
+            };
+            if now.iter().any(has_left) {
                 self.keep(ino);
             }
         }
