@@ -90,8 +90,8 @@ follow_status() {
 
 # The loss of queued changes has a warning of its own.
 names_no_service() {
-    on keel2 keelfs status >said || return
-    ! grep -E 'warning: on a mount' said
+    on keel2 keelfs status &>said || return
+    ! grep -F 'on a mount (' said
 }
 
 check_stacks() {
