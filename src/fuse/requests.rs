@@ -10,11 +10,11 @@ use super::adapter::Adapter;
 use super::files::alias::is_alias;
 use super::kernel_cache::places::Route;
 use super::operations::call::Call;
-use super::operations::contents::{Position, Reported, WriteAt};
+use super::operations::contents::{Position, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
-use super::respond::{DirectoryReply, EntryReply, XattrReply};
+use super::respond::{DirectoryReply, EntryReply, SetattrReply, XattrReply};
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -429,6 +429,7 @@ impl Filesystem for Adapter {
         kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        let reply = SetattrReply(reply);
         if self.is_replay(request) {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, |past| past.set_attributes(ino));
@@ -445,8 +446,8 @@ impl Filesystem for Adapter {
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run_change(request, 0, reply, move |call| async move {
-            let (ino, caller) = (call.changed(inode).await?, call.caller());
-            Ok(Reported { attributes: call.set_attributes(ino, handle, changes, keeps_setuid).await?, caller })
+            let ino = call.changed(inode).await?;
+            call.set_attributes(ino, handle, changes, keeps_setuid).await
         });
     }
 

@@ -8,13 +8,14 @@ use super::mounted::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
 use super::operations::waiting::UNCHECKED;
+use super::operations::xattrs::lists_acl;
 use bytes::Bytes;
 use fuser::{
     Errno, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock,
     ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
 use keelfs_base::limits::NAME_BYTES_MAX;
-use keelfs_fs::{FileKind, Ino, LockHolder, Query, Space};
+use keelfs_fs::{Answer, Attributes, FileKind, Ino, LockHolder, Query, Space};
 use keelfs_proxy::Capacity;
 use std::time::Duration;
 
@@ -43,17 +44,29 @@ impl Mounted {
     /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
     fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
-        let is_settled = self.kernel.places().is_at_rest(ino)
-            && self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller)) == Some(true);
+        let settle = || self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
+        let is_certain = self.kernel.places().is_at_rest(ino) && (settle() == Some(true) || self.is_steady(attributes));
         if let Some(alias) = self.files.handles().alias(ino) {
             return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
         // A handle that has lost its locks must not read cached pages.
-        let may_cache = is_settled && !(self.options.pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
+        let may_cache = is_certain && !(self.options.pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.
-        let held = may_cache.then(|| self.proxy.hold_cache()).flatten();
+        let held = may_cache.then(|| self.proxy.hold_attributes(ino)).flatten();
         let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
         send(validity.map_or(Duration::ZERO, |validity| self.kernel.grant_attributes(ino, &validity)));
+    }
+
+    /// Whether the kernel may cache attributes that have not settled.
+    fn is_steady(&self, attributes: &Attributes) -> bool {
+        let ino = attributes.ino;
+        // The replay process changes the kernel's copy, and the mount must see the threads that read changing pages.
+        if self.options.notify || (self.options.pages && attributes.kind == FileKind::File) {
+            return false;
+        }
+        let xattrs = self.proxy.cached(&Query::ListXattrs { ino });
+        let lacks_acl = matches!(xattrs, Some(Ok(Answer::Bytes(names))) if !lists_acl(&names));
+        lacks_acl && self.kernel.inodes().with(ino, |inode| inode.is_steady(attributes)) == Some(true)
     }
 
     /// The reply to a program that opens a file with these flags.
@@ -139,6 +152,19 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     let (block, name) = (STATFS_BLOCK_BYTES, NAME_BYTES_MAX as u32);
     reply.statfs(total, free, free.min(on_disk), inodes, free_inodes, block, name, block)
 });
+
+/// The reply to `setattr`. The kernel may not cache its attributes, because no notification discards this reply.
+pub struct SetattrReply(pub ReplyAttr);
+
+impl Respond for SetattrReply {
+    type With = Attributes;
+    fn respond(self, outcome: Result<Attributes, Errno>, _: &Mounted) {
+        match outcome {
+            Ok(attributes) => self.0.attr(&Duration::ZERO, &file_attr(&attributes)),
+            Err(errno) => self.0.error(errno),
+        }
+    }
+}
 
 /// A reply with an inode, and the route by which the request has reached it.
 pub struct EntryReply(pub ReplyEntry, pub Route);

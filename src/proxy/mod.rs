@@ -282,6 +282,14 @@ impl Proxy {
         Some(self.shared.cache.get()?.hold())
     }
 
+    /// As [`Proxy::hold_cache`], to pass on the attributes of an inode that may be borrowed.
+    pub fn hold_attributes(&self, ino: Ino) -> Option<Held<'_>> {
+        match self.behind.get() {
+            Some(behind) => behind.hold_attributes(ino),
+            None => self.hold_cache(),
+        }
+    }
+
     /// Query the state of the nearest node, however old it is. Use this for what a command checks again (`expected`
     /// inodes), or for a mount whose user chose stale reads.
     pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {

@@ -1,10 +1,11 @@
-//! The kernel may cache attributes that have stopped changing. It drops them before a change of them completes.
+//! The kernel may cache attributes, and drops them before a change of them completes.
 //!
 //! The notification for that makes the kernel discard the replies in flight, and use its old copy instead
 //! ([`coherence`](crate::operations::coherence)). Two rules make this harmless, because the old copy is then
 //! still current:
 //!
-//! * The kernel may cache only attributes on which it has [settled](super::inode::KernelInode::settle).
+//! * The kernel may cache only attributes on which it has [settled](super::inode::KernelInode::settle), or that are
+//!   [steady](super::inode::KernelInode::is_steady).
 //! * It is notified only of attributes that it may cache: once, and within the lease under which it got them.
 //!
 //! An entry of the log may touch only a name, and still change the inode behind it: an unlink changes the number of
@@ -37,7 +38,7 @@ impl CachedAttributes {
         CachedAttributes { inodes, notifier, dependents: Mutex::default() }
     }
 
-    /// Record that the kernel gets the attributes on which it has settled. Returns how long it may cache them.
+    /// Record that the kernel gets settled or steady attributes. Returns how long it may cache them.
     pub fn grant(&self, ino: Ino, Validity { time, dependencies }: &Validity) -> Duration {
         let (mut dependents, now) = (self.dependents.lock(), Instant::now());
         let is_recorded = dependencies.len() <= DEPENDENCIES_MAX

@@ -41,6 +41,11 @@ pub fn is_supported(name: &OsStr) -> bool {
     is_stored || syntax::virtual_name(name).is_some()
 }
 
+/// `names`: a list of extended attributes, each followed by NUL.
+pub fn lists_acl(names: &[u8]) -> bool {
+    names.split(|&byte| byte == 0).any(|name| AclKind::named(name).is_some())
+}
+
 impl Call {
     pub async fn set_xattr(&self, ino: Ino, name: &OsStr, value: Bytes, flags: i32) -> Result<(), Errno> {
         if let Some(kind) = AclKind::named(name.as_bytes()) {
@@ -180,7 +185,15 @@ impl Call {
     }
 
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
-        self.ask(ask::xattr(ino, full_name(name))).await
+        let is_acl = AclKind::named(name.as_bytes()).is_some();
+        if is_acl {
+            self.inodes().with(ino, |inode| inode.begin_acl_read());
+        }
+        let value = self.ask(ask::xattr(ino, full_name(name))).await;
+        if is_acl && value.is_err() {
+            self.inodes().with(ino, |inode| inode.end_empty_acl_read());
+        }
+        value
     }
 
     /// Each name is followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read it,

@@ -67,11 +67,10 @@ impl Replayed {
         Ok(Reported { attributes: with_a_name(found), caller: self.0.caller() })
     }
 
-    pub async fn set_attributes(self, ino: Ino) -> Result<Reported, Errno> {
+    pub async fn set_attributes(self, ino: Ino) -> Result<Attributes, Errno> {
         let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;
         self.0.mounted.replay.note_changed(ino);
-        let attributes = with_a_name(self.0.before_unconditional_reply(found, LATE_TIME).await);
-        Ok(Reported { attributes, caller: self.0.caller() })
+        Ok(with_a_name(self.0.before_unconditional_reply(found, LATE_TIME).await))
     }
 
     /// The kernel keeps an access list for all processes, so it must be the real one.

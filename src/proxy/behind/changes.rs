@@ -203,6 +203,7 @@ impl Behind {
     ) -> Option<Result<Reply, Refusal>> {
         let time = holder.next_time()?;
         let delegation = holder.delegation.as_mut()?;
+        let used = delegation.shadow.uses(command);
         let (reply, change) = match delegation.shadow.execute(credentials, time, command) {
             Ok(executed) => executed,
             Err(refusal) => return Some(Err(refusal)),
@@ -212,6 +213,7 @@ impl Behind {
             && let Some(cache) = self.shared.cache.get()
         {
             cache.begin_queued(&touched);
+            cache.report_borrowed(Some(used));
         }
         let changes_files = !touched.is_empty() || file.is_some();
         if changes_files && let Some(programs) = self.programs.get() {

@@ -72,6 +72,10 @@ impl Delegation {
         self.phase == Phase::InUse && since_boot() < self.valid_until
     }
 
+    pub fn usable_time(&self) -> Duration {
+        self.valid_until.saturating_sub(since_boot())
+    }
+
     /// Whether it must be returned, however busy the client is.
     fn is_due(&self, now: Instant) -> bool {
         !self.is_usable() || self.shadow.is_full() || now > self.begun + DELEGATION_HOLD_TIME

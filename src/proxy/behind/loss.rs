@@ -50,6 +50,7 @@ impl Behind {
         let touched = holder.clear();
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(touched);
+            cache.report_borrowed(None);
         }
         if !holder.is_closing {
             let session = self.shared.client.holder_session();

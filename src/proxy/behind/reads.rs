@@ -5,6 +5,7 @@
 
 use super::calls::{Asked, Behind};
 use super::holder::Holder;
+use crate::client::cache::Held;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, LogIndex, Query, Refusal, syntax};
 use keelfs_protocol::{Failure, FileRange, READ_BYTES_MAX};
 use std::time::Instant;
@@ -32,6 +33,16 @@ impl Behind {
         let answer = kept()?;
         note_answer(&mut holder, query, answer.as_ref(), true);
         Some(answer)
+    }
+
+    pub fn hold_attributes(&self, ino: Ino) -> Option<Held<'_>> {
+        let holder = self.holder.lock();
+        let mut held = self.shared.cache.get()?.hold();
+        if let Source::Shadow(answer) = source(&holder, &Query::Attributes { ino })? {
+            let Ok(Answer::Attributes(attributes)) = answer else { return None };
+            held.borrowed = Some((attributes, holder.delegation.as_ref()?.usable_time()));
+        }
+        Some(held)
     }
 
     pub async fn query<'a>(

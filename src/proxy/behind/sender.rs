@@ -105,9 +105,20 @@ impl Behind {
         if first.flush.entries.is_empty() {
             return self.poll(session).await;
         }
+        if first.flush.entries.iter().any(|entry| entry.step == QueuedStep::Return) {
+            self.before_return();
+        }
         for flight in self.stream(session, first).await {
             let delivered = self.repeat(&flight).await;
             self.finish(session, flight, delivered);
+        }
+    }
+
+    /// After the return, another client can change an inode with a command that touches only its name.
+    fn before_return(&self) {
+        let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
+        if let Some(cache) = self.shared.cache.get() {
+            cache.report_borrowed(held);
         }
     }
 

@@ -115,6 +115,8 @@ pub(crate) struct CacheFill {
 pub struct Held<'a> {
     cache: &'a Cache,
     lease: RwLockReadGuard<'a, Lease>,
+    /// The attributes of a borrowed inode, and how long its delegation remains usable.
+    pub(crate) borrowed: Option<(Attributes, Duration)>,
 }
 
 /// An answer is valid for this time, unless one of these objects is touched before.
@@ -179,9 +181,14 @@ impl Drop for OwnChange<'_> {
 impl Held<'_> {
     /// Whether the kernel may keep these attributes as the answer to a query.
     pub fn validity(&self, query: &Query, attributes: &Attributes) -> Option<Validity> {
-        let Held { cache, lease } = self;
+        let Held { cache, lease, borrowed } = self;
         let (_, until) = lease.time.filter(|_| lease.is_valid(&cache.awake))?;
         let time = until.saturating_duration_since(Instant::now()).checked_sub(KERNEL_MARGIN)?;
+        if let Some((current, usable)) = borrowed {
+            // Only this client can change the inode, and it reports each change and the return by the inode's number.
+            let dependencies = Arc::new([Object::Inode(current.ino)]);
+            return (current == attributes).then(|| Validity { time: time.min(*usable), dependencies });
+        }
         let kept = cache.kept(lease, &Key::Answer(query.clone()))?;
         matches!(&kept.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes)
             .then(|| Validity { time, dependencies: kept.dependencies.clone() })
@@ -265,6 +272,13 @@ impl Cache {
 
     pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
         drop(OwnChange { cache: self, touches, is_settled: true });
+    }
+
+    /// The front end must drop what the shadow has answered about these inodes. `None`: everything.
+    pub(crate) fn report_borrowed(&self, inodes: Option<Vec<Ino>>) {
+        let objects: Option<Vec<Object>> = inodes.map(|inodes| inodes.into_iter().map(Object::Inode).collect());
+        let _lease = self.lease.write();
+        (self.on_drop)(objects.as_deref());
     }
 
     /// Tell the front end of an own change. The caller has locked the lease.
@@ -393,7 +407,7 @@ impl Cache {
     }
 
     pub(crate) fn hold(&self) -> Held<'_> {
-        Held { cache: self, lease: self.lease.read() }
+        Held { cache: self, lease: self.lease.read(), borrowed: None }
     }
 }
 

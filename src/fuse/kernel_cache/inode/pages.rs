@@ -8,6 +8,7 @@ use keelfs_fs::LogIndex;
 impl KernelInode {
     pub fn note_page_read(&mut self, caller: Caller) {
         self.pages.version.get_or_insert(self.newest.version);
+        self.pages.were_read = true;
         self.pages.readers.note(caller.tid, self.now);
         if self.pages.clearing.until(caller).is_some() {
             self.note_lost_pages();

@@ -10,8 +10,10 @@ pub struct Kernel {
     pub page: Option<u8>,
     /// The same for a page that a reader has found. The reader keeps a page that is dropped meanwhile.
     pub held_page: Option<u8>,
-    /// The writer has not processed its reply yet.
-    pub has_write_reply: bool,
+    /// The value that the inode had when the kernel read its cached ACL.
+    pub acl: Option<u8>,
+    /// The end of a write whose reply the writer has not processed yet.
+    pub write_reply: Option<u8>,
     /// The size in an unprocessed reply to a change of attributes, which the kernel never discards.
     pub unconditional_reply: Option<u8>,
     pub threads: [Thread; 2],
@@ -66,8 +68,9 @@ impl Kernel {
         }
     }
 
-    /// `FUSE_NOTIFY_INVAL_INODE`, or the end of a write.
+    /// `FUSE_NOTIFY_INVAL_INODE`
     pub fn invalidate(&mut self) {
+        self.acl = None;
         self.update(self.copy, false);
     }
 

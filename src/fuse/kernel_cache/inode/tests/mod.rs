@@ -2,7 +2,7 @@
 //! of its steps, and looks for a call that uses an old value.
 //!
 //! The inode has one *value* that only grows: its size, the bytes that were cut off, or the number of changes of its
-//! owner. Two threads use the inode. With all rules, the search finds nothing. Without any one rule, it finds a wrong
+//! owner, its ACL or its times. Two threads use the inode. With all rules, the search finds nothing. Without any one rule, it finds a wrong
 //! result, and prints the steps that lead there. Whoever changes a rule should try the change here first.
 //!
 //! | module | contents |
@@ -15,7 +15,7 @@
 //! Caveat: the real type has a known [gap](rules::Gap), which V13 allows. The model closes the gap in the one setting
 //! that it affects, and a test shows the wrong result that the mount can still give.
 //!
-//! Absent: access lists, links, and files that shrink and grow in turn. The test of real mounts covers them.
+//! Absent: links, and files that shrink and grow in turn. The test of real mounts covers them.
 
 mod kernel;
 mod rules;

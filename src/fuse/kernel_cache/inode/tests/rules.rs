@@ -12,6 +12,14 @@ pub enum Rule {
     GrantOnlyIfSettled,
     /// That time counts from a reply that nothing can have overtaken.
     SettleOnlyUndisturbed,
+    /// Attributes are steady only while mode, owner, links and size stay the same, except for the end of an own write.
+    SteadyOnlyIfSame,
+    /// They are not steady if the inode has an ACL.
+    SteadyOnlyWithoutAcl,
+    /// Nor if the kernel may have cached an earlier ACL.
+    SteadyOnlyIfNoAclWasRead,
+    /// The kernel drops the attributes before a change of this mount too.
+    NotifyBeforeOwnChange,
     /// A notification raises the size.
     Extend,
     /// The pages are dropped before the size rises.
@@ -31,12 +39,16 @@ pub enum Rule {
 }
 
 /// Each rule, with a setting that needs it.
-pub const RULES: [(Rule, Setting); 13] = [
+pub const RULES: [(Rule, Setting); 17] = [
     (Rule::Notify, BY_HANDLE),
     (Rule::NotifyOnlyIfGranted, BY_HANDLE),
     (Rule::NotifyOnlyWithinLease, BY_HANDLE),
     (Rule::GrantOnlyIfSettled, BY_HANDLE),
     (Rule::SettleOnlyUndisturbed, BY_HANDLE),
+    (Rule::SteadyOnlyIfSame, BY_HANDLE),
+    (Rule::SteadyOnlyWithoutAcl, BY_ACL),
+    (Rule::SteadyOnlyIfNoAclWasRead, BY_ACL),
+    (Rule::NotifyBeforeOwnChange, OVERWRITTEN_HERE),
     (Rule::Extend, GROWING),
     (Rule::DropPagesFirst, GROWING),
     (Rule::AwaitReaders, GROWING),
@@ -66,6 +78,10 @@ pub enum Call {
     AccessByHandle,
     /// A check of permissions after two requests: the lookup, and the attributes.
     AccessByPath,
+    /// A check of permissions by the ACL. Changes set and remove the ACL in turn.
+    AccessByAcl,
+    /// `fstat` of a file that is overwritten, so that only its times change.
+    Stat,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,20 +89,36 @@ pub struct Setting {
     pub call: Call,
     /// A third thread on this mount writes to the file.
     pub has_writer: bool,
+    /// A write on this mount can change the value too.
+    pub has_own_changes: bool,
     /// A thread processes its reply in time, and before the next change completes.
     pub is_prompt: bool,
     /// The model corrects the real type in this case.
     pub closes: Option<Gap>,
 }
 
-const GROWING: Setting = Setting { call: Call::SeekEnd, has_writer: false, is_prompt: false, closes: None };
+const GROWING: Setting =
+    Setting { call: Call::SeekEnd, has_writer: false, has_own_changes: false, is_prompt: false, closes: None };
 const GROWING_WITH_WRITER: Setting = Setting { has_writer: true, ..GROWING };
-const SHRINKING: Setting = Setting { call: Call::SeekBack, has_writer: false, is_prompt: false, closes: None };
-const OPEN_WITH_WRITER: Setting = Setting { call: Call::Open, has_writer: true, is_prompt: false, closes: None };
+const GROWING_HERE: Setting = Setting { has_own_changes: true, ..GROWING };
+const OVERWRITTEN_HERE: Setting = Setting { call: Call::Stat, ..GROWING_HERE };
+const SHRINKING: Setting = Setting { call: Call::SeekBack, ..GROWING };
+const OPEN_WITH_WRITER: Setting = Setting { call: Call::Open, ..GROWING_WITH_WRITER };
+const BY_ACL: Setting = Setting { call: Call::AccessByAcl, ..GROWING };
 const BY_HANDLE: Setting = Setting { call: Call::AccessByHandle, ..BY_PATH };
-const BY_PATH: Setting = Setting { call: Call::AccessByPath, has_writer: false, is_prompt: true, closes: None };
+const BY_PATH: Setting = Setting { call: Call::AccessByPath, is_prompt: true, ..GROWING };
 const BY_PATH_WITH_WRITER: Setting = Setting { has_writer: true, closes: Some(Gap::OvertakenPermissions), ..BY_PATH };
 
 /// What is promised. V13 names the rest: the checks of the kernel alone, if a thread is late or a writer is busy.
-pub const SETTINGS: [Setting; 7] =
-    [GROWING, GROWING_WITH_WRITER, SHRINKING, OPEN_WITH_WRITER, BY_HANDLE, BY_PATH, BY_PATH_WITH_WRITER];
+pub const SETTINGS: [Setting; 10] = [
+    GROWING,
+    GROWING_WITH_WRITER,
+    GROWING_HERE,
+    OVERWRITTEN_HERE,
+    SHRINKING,
+    OPEN_WITH_WRITER,
+    BY_ACL,
+    BY_HANDLE,
+    BY_PATH,
+    BY_PATH_WITH_WRITER,
+];

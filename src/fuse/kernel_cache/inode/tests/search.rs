@@ -49,11 +49,12 @@ fn fingerprint(world: &World) -> u64 {
     let KernelInode { newest, accepted, has_new_permissions, size, pages, caching, replies, now, name: _, lock: _ } =
         &world.inode;
     let mut hasher = DefaultHasher::new();
-    let Kernel { copy, is_cached, page, held_page, has_write_reply, unconditional_reply, threads, refresh } =
+    let Kernel { copy, is_cached, page, held_page, acl, write_reply, unconditional_reply, threads, refresh } =
         world.kernel;
-    (world.cluster, copy, is_cached, page, held_page, has_write_reply, unconditional_reply).hash(&mut hasher);
+    (world.cluster, copy, is_cached, page, held_page, acl, write_reply, unconditional_reply).hash(&mut hasher);
     (newest.change, accepted.permissions, accepted.size, has_new_permissions).hash(&mut hasher);
     (size.least, size.most, pages.version, caching.is_settled, caching.granted.is_some()).hash(&mut hasher);
+    (caching.steadiness, world.inode.may_have_acl(), pages.were_read).hash(&mut hasher);
     caching.sent.map(|sent| *now >= sent + SETTLE_TIME).hash(&mut hasher);
     (replies.protected.until > Some(*now + PROCESS_TIME)).hash(&mut hasher);
     let records = [replies.all, replies.outdated, replies.invalidating, replies.revoking, replies.protected];

@@ -29,6 +29,7 @@ pub enum Step {
     ReaderFindsPage,
     ReaderLooksAtSize,
     MountRepliesToWrite,
+    MountAppliesOwnChange,
     WriterProcessesReply,
     MountRepliesToSetattr,
     SetattrProcessesReply,
@@ -68,7 +69,12 @@ fn attributes(call: Call, value: u8) -> Attributes {
         Call::SeekEnd => Attributes { size: value.into(), version: change, ..file },
         Call::SeekBack => Attributes { size: (VALUE_MAX - value).into(), version: change, ..file },
         Call::Open | Call::AccessByHandle | Call::AccessByPath => Attributes { uid: value.into(), ..file },
+        Call::AccessByAcl | Call::Stat => file,
     }
+}
+
+fn has_acl(call: Call, value: u8) -> bool {
+    call == Call::AccessByAcl && value % 2 == 1
 }
 
 impl World {
@@ -76,7 +82,7 @@ impl World {
         World {
             setting,
             without,
-            // A file with a busy writer never settles, so leases make no difference.
+            // With a busy writer, a file never settles again after the first change, so leases make no difference.
             cluster: Cluster { value: 0, is_announced: false, has_lease: !setting.has_writer },
             kernel: Kernel::default(),
             inode: KernelInode::new(&attributes(setting.call, 0), Instant::now()),
@@ -91,7 +97,10 @@ impl World {
 
     pub fn possible_steps(&self) -> Vec<Step> {
         let World { setting, cluster, kernel, .. } = self;
-        let grows = setting.call == Call::SeekEnd;
+        let grows = setting.call == Call::SeekEnd && !setting.has_own_changes;
+        let is_writing = kernel.write_reply.is_some();
+        // `SEEK_END` waits for the lock of the inode, which an append holds.
+        let is_locked = kernel.write_reply.is_some_and(|end| end > 0);
         // The time of a grant ends well before the lease.
         let has_grant_in_flight = kernel.has_thread(|stage| matches!(stage, Stage::Replied { may_cache: true, .. }));
         let conditions = [
@@ -105,8 +114,9 @@ impl World {
             (Step::LastPageIsRead, grows && kernel.page.is_none()),
             (Step::ReaderFindsPage, kernel.page.is_some() && kernel.held_page.is_none()),
             (Step::ReaderLooksAtSize, kernel.held_page.is_some()),
-            (Step::MountRepliesToWrite, setting.has_writer && !kernel.has_write_reply),
-            (Step::WriterProcessesReply, kernel.has_write_reply),
+            (Step::MountRepliesToWrite, setting.has_writer && !is_writing),
+            (Step::MountAppliesOwnChange, setting.has_own_changes && !is_writing && cluster.value < VALUE_MAX),
+            (Step::WriterProcessesReply, is_writing),
             (Step::MountRepliesToSetattr, grows && !setting.has_writer && kernel.unconditional_reply.is_none()),
             (Step::SetattrProcessesReply, kernel.unconditional_reply.is_some()),
             (Step::RefresherProcessesReply, kernel.refresh.is_some()),
@@ -119,6 +129,7 @@ impl World {
         }
         for (number, thread) in kernel.threads.iter().enumerate() {
             match thread.stage {
+                Stage::Idle if is_locked => {}
                 Stage::Idle => steps.push(Step::ThreadBegins(number)),
                 Stage::Asked => steps.push(Step::MountHandlesRequest(number)),
                 Stage::Delayed { .. } => {}
@@ -138,12 +149,12 @@ impl World {
     fn may_moment_pass(&self) -> bool {
         let is_running = self.kernel.has_thread(|stage| matches!(stage, Stage::Asked | Stage::Replied { .. }));
         let awaits_thread = self.setting.is_prompt && is_running;
-        !awaits_thread && !self.kernel.has_write_reply && self.kernel.unconditional_reply.is_none()
+        !awaits_thread && self.kernel.write_reply.is_none() && self.kernel.unconditional_reply.is_none()
     }
 
     /// Assumption: each call ends within a second. A file with a busy writer never stays the same for so long.
     fn may_second_pass(&self) -> bool {
-        let has_call = self.kernel.has_thread(|stage| stage != Stage::Idle);
+        let has_call = self.kernel.has_thread(|stage| stage != Stage::Idle) || self.kernel.write_reply.is_some();
         !has_call && !self.setting.has_writer && self.kernel.unconditional_reply.is_none()
     }
 
@@ -170,9 +181,10 @@ impl World {
             Step::ReaderFindsPage => self.kernel.held_page = self.kernel.page,
             Step::ReaderLooksAtSize => self.kernel.held_page = None,
             Step::MountRepliesToWrite => self.reply_to_write()?,
+            Step::MountAppliesOwnChange => self.apply_own_change(),
             Step::WriterProcessesReply => {
-                self.kernel.has_write_reply = false;
-                self.kernel.invalidate();
+                let end = self.kernel.write_reply.take().expect("a reply");
+                self.kernel.update(self.kernel.copy.max(end), false);
             }
             Step::MountRepliesToSetattr => self.reply_to_setattr()?,
             Step::SetattrProcessesReply => {
@@ -208,8 +220,9 @@ impl World {
 impl World {
     fn ask(&mut self, thread: usize, is_lookup: bool) {
         if self.kernel.is_cached && !is_lookup {
-            return self.end_call(thread);
+            return self.end_call(thread, self.kernel.copy);
         }
+        self.kernel.acl = None;
         let least = self.kernel.threads[thread].least;
         self.kernel.threads[thread] = Thread { stage: Stage::Asked, least, is_lookup, is_overtaken: false };
         self.arrivals[thread] = Some(self.inode.now);
@@ -224,16 +237,33 @@ impl World {
         if is_lookup {
             self.ask(thread, false);
         } else {
-            self.end_call(thread);
+            self.end_call(thread, value);
         }
     }
 
-    fn end_call(&mut self, thread: usize) {
-        let mount_checks =
-            self.setting.call == Call::Open && self.has(Rule::CheckAgain) && self.inode.has_new_permissions;
-        let used = if mount_checks { self.cluster.value } else { self.kernel.copy };
+    /// `shown`: what `stat` would return.
+    fn end_call(&mut self, thread: usize, shown: u8) {
+        let used = match self.setting.call {
+            Call::Stat => shown,
+            Call::AccessByAcl => self.use_acl(),
+            Call::Open if self.has(Rule::CheckAgain) && self.inode.has_new_permissions => self.cluster.value,
+            _ => self.kernel.copy,
+        };
         self.has_used_old_value = used < self.kernel.threads[thread].least;
         self.kernel.threads[thread] = Thread::default();
+    }
+
+    /// Returns the latest value at which the kernel's ACL was right.
+    fn use_acl(&mut self) -> u8 {
+        let current = self.cluster.value;
+        let read = *self.kernel.acl.get_or_insert(current);
+        if !has_acl(self.setting.call, read) {
+            return current - current % 2;
+        }
+        if self.has(Rule::SteadyOnlyIfNoAclWasRead) {
+            self.inode.begin_acl_read();
+        }
+        read
     }
 }
 
@@ -259,8 +289,25 @@ impl World {
 
     fn learn(&mut self) -> Attributes {
         let found = attributes(self.setting.call, self.cluster.value);
+        let steadiness = self.inode.caching.steadiness;
         self.inode.learn(&found);
+        if !self.has(Rule::SteadyOnlyIfSame) {
+            self.inode.caching.steadiness = steadiness;
+        }
         found
+    }
+
+    /// As `Call::write`. The kernel takes an append to begin at the size in its copy.
+    fn apply_own_change(&mut self) {
+        if self.has(Rule::NotifyBeforeOwnChange) && self.inode.revoke_grant().is_some() {
+            self.kernel.invalidate();
+        }
+        self.cluster.value += 1;
+        let end = if self.setting.call == Call::SeekEnd { self.kernel.copy + 1 } else { 0 };
+        let written = attributes(self.setting.call, self.cluster.value);
+        self.inode.learn_from_write(Some(&written), end.into());
+        self.inode.note_change(end.into(), self.new_caller(WRITER_TID));
+        self.kernel.write_reply = Some(end);
     }
 
     fn wait_until(&self, time: Option<Instant>) -> Result<(), MustWait> {
@@ -317,9 +364,12 @@ impl World {
             self.inode.caching.sent.get_or_insert(self.inode.now);
         }
         let drops_acls = !self.kernel.threads[thread].is_lookup;
-        let is_settled = self.inode.settle(&attributes(self.setting.call, value), drops_acls, self.caller(thread));
+        let replied = attributes(self.setting.call, value);
+        let is_settled = self.inode.settle(&replied, drops_acls, self.caller(thread));
+        let lacks_acl = !has_acl(self.setting.call, value) || !self.has(Rule::SteadyOnlyWithoutAcl);
+        let is_steady = lacks_acl && self.inode.is_steady(&replied);
         let is_leased = self.cluster.has_lease && !self.cluster.is_announced && value == self.cluster.value;
-        let may_cache = is_leased && (is_settled || !self.has(Rule::GrantOnlyIfSettled));
+        let may_cache = is_leased && (is_settled || is_steady || !self.has(Rule::GrantOnlyIfSettled));
         if may_cache {
             self.inode.note_grant(self.inode.now);
         }
@@ -356,7 +406,7 @@ impl World {
         }
         self.learn();
         self.inode.note_change(0, caller);
-        self.kernel.has_write_reply = true;
+        self.kernel.write_reply = Some(0);
         Ok(())
     }
 
