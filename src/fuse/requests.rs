@@ -14,7 +14,7 @@ use super::operations::contents::{Position, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
-use super::respond::{DirectoryReply, EntryReply, SetattrReply, XattrReply};
+use super::respond::{DirectoryReply, EntryReply, LookupReply, SetattrReply, XattrReply};
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -95,7 +95,7 @@ impl Filesystem for Adapter {
             _ if self.is_replay(request) => Route::Replay { parent },
             _ => Route::Name { parent },
         };
-        let (name, reply) = (name.to_owned(), EntryReply(reply, route));
+        let (name, reply) = (name.to_owned(), LookupReply(EntryReply(reply, route)));
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
             return self.run_replayed(request, reply, move |past| async move { past.lookup(parent, &name).await });

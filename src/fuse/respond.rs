@@ -1,8 +1,7 @@
 //! One trait for all types of replies that fuser has.
 
-use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use super::abi::translate::{GENERATION, NO_INODE, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::files::handles::OpenGuard;
-use super::kernel_cache::names::NAME_TIME;
 use super::kernel_cache::places::Route;
 use super::mounted::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
@@ -173,7 +172,7 @@ impl Respond for EntryReply {
     type With = Entry;
     fn respond(self, outcome: Result<Entry, Errno>, mounted: &Mounted) {
         let EntryReply(reply, route) = self;
-        let Entry { attributes, query, lookup, grant, caller } = match outcome {
+        let Entry { attributes, query, lookup, may_cache_name, caller } = match outcome {
             Ok(entry) => entry,
             Err(errno) => return reply.error(errno),
         };
@@ -185,13 +184,26 @@ impl Respond for EntryReply {
         } else if attributes.kind == FileKind::Directory {
             attr.ino = mounted.kernel.places().node_for_reply(attributes.ino, route, caller);
         }
-        let name_time = if grant.is_some() { NAME_TIME } else { Duration::ZERO };
+        let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
         let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);
         match query {
             Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
             None => send(Duration::ZERO),
         }
-        drop(grant);
+    }
+}
+
+/// The reply to a lookup. `None`: the kernel may cache that the name does not exist.
+pub struct LookupReply(pub EntryReply);
+
+impl Respond for LookupReply {
+    type With = Option<Entry>;
+    fn respond(self, outcome: Result<Option<Entry>, Errno>, mounted: &Mounted) {
+        if let Some(outcome) = outcome.transpose() {
+            return self.0.respond(outcome, mounted);
+        }
+        let LookupReply(EntryReply(reply, _)) = self;
+        reply.entry_with_ttls(&Duration::ZERO, &mounted.kernel.name_time(), &NO_INODE, GENERATION);
     }
 }
 

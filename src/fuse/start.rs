@@ -17,6 +17,7 @@ use crate::outage::Outage;
 use crate::replay::follow::Follower;
 use crate::running::{Mount, MountedAt};
 use fuser::{Config, SessionACL};
+use keelfs_fs::Object;
 use keelfs_fs::{Ino, MountProfile};
 use keelfs_proxy::{Freshness, OnDrop, Proxy, WriteBehind};
 use std::os::fd::{AsFd, OwnedFd};
@@ -165,12 +166,13 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     let Mounted { proxy, options, .. } = &**mounted;
     let _context = mounted.runtime.enter();
     if options.freshness == Freshness::Linearizable {
-        proxy.enable_cache(options.memory_bytes, invalidate_kernel(mounted));
+        proxy.enable_cache(options.memory_bytes, tell_kernel(mounted, KernelCache::invalidate));
     }
     let weak = Arc::downgrade(mounted);
     let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
     if let Some(names) = mounted.kernel.names().cloned() {
+        proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
     }
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
@@ -186,12 +188,12 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     }
 }
 
-/// The function that invalidates in the kernel what the proxy drops.
-fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
+/// The function that passes on what the proxy drops.
+fn tell_kernel(mounted: &Arc<Mounted>, tell: fn(&KernelCache, Option<&[Object]>)) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {
         if let Some(mounted) = mounted.upgrade() {
-            mounted.kernel.invalidate(objects);
+            tell(&mounted.kernel, objects);
         }
     })
 }

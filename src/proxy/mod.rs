@@ -204,6 +204,13 @@ impl Proxy {
         tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
     }
 
+    /// Call this after `on_drop` if the change may be one of another client. Set it right after [`Proxy::enable_cache`].
+    pub fn report_changes_of_others(&self, report: OnDrop) {
+        if let Some(cache) = self.shared.cache.get() {
+            cache.on_change_by_other.get_or_init(|| report);
+        }
+    }
+
     /// Let the changes of other clients wait for this too, after `on_drop`. It must take much less time than a lease. Call
     /// this right after [`Proxy::enable_cache`].
     pub fn delay_changes(&self, delay: Delay) {

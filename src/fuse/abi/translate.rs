@@ -73,6 +73,25 @@ pub fn file_attr(attributes: &Attributes) -> FileAttr {
     }
 }
 
+/// In the reply to a lookup, the number 0 means that the name does not exist. The kernel ignores the other fields.
+pub const NO_INODE: FileAttr = FileAttr {
+    ino: INodeNo(0),
+    size: 0,
+    blocks: 0,
+    atime: UNIX_EPOCH,
+    mtime: UNIX_EPOCH,
+    ctime: UNIX_EPOCH,
+    crtime: UNIX_EPOCH,
+    kind: FileType::RegularFile,
+    perm: 0,
+    nlink: 0,
+    uid: 0,
+    gid: 0,
+    rdev: 0,
+    blksize: 0,
+    flags: 0,
+};
+
 pub fn statx_attr(attributes: &Attributes) -> StatxAttr {
     StatxAttr { btime: Some(system_time(attributes.btime)), ..file_attr(attributes).into() }
 }

@@ -80,6 +80,11 @@ impl KernelCache {
         self.names.as_ref()
     }
 
+    /// How long the kernel may cache a name that has a grant.
+    pub fn name_time(&self) -> Duration {
+        self.names.as_ref().map_or(Duration::ZERO, |names| names.time)
+    }
+
     /// `None`: before Linux 5.9, or without `/proc`.
     pub fn refresher(&self) -> Option<&Refresher> {
         self.refresher.as_ref()
@@ -87,7 +92,8 @@ impl KernelCache {
 
     /// See [`CachedAttributes::grant`].
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
-        self.attributes.grant(ino, validity)
+        let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
+        if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }
     }
 
     /// The proxy has dropped its answers about these objects; `None`: all.
@@ -96,6 +102,13 @@ impl KernelCache {
             names.touch(objects);
         }
         self.attributes.invalidate(objects);
+    }
+
+    /// It is another client that changes these objects.
+    pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
+        if let Some(names) = &self.names {
+            self.attributes.invalidate(Some(&names.touch_by_other(objects)));
+        }
     }
 
     /// The next lookup of this caller in the directory must check the permissions again.

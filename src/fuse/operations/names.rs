@@ -13,7 +13,6 @@ use crate::abi::translate::{self, CreateMode, RenameOptions};
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::files::handles::{LookupGuard, OpenGuard};
 use crate::kernel_cache::inode::{Caller, Purpose};
-use crate::kernel_cache::names::UnsentNameGrant;
 use crate::kernel_cache::times::PROCESS_TIME;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{
@@ -36,8 +35,7 @@ pub struct Entry {
     /// The question that it answers. `None`: it was just changed.
     pub query: Option<Query>,
     pub lookup: LookupGuard,
-    /// `Some`: the kernel may cache the name.
-    pub grant: Option<UnsentNameGrant>,
+    pub may_cache_name: bool,
     pub caller: Caller,
 }
 
@@ -62,37 +60,40 @@ pub struct Created {
 
 impl Call {
     /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves
-    /// them.
-    pub async fn lookup(&self, mut parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
-        let (query, found) = match name.as_encoded_bytes() {
+    /// them. `None`: the name does not exist, and the kernel may cache that.
+    pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
+        let found = match name.as_encoded_bytes() {
             // A handle does not say by which way its file was reached.
             b"." | b".." if is_alias(parent) || parent.snapshot().is_some() => return Err(Errno::ESTALE),
-            b"." => (None, self.by_number(parent).await?),
-            b".." => (None, self.ask(ask::parent(parent)).await?),
-            bytes => {
-                let name = translate::name(name)?;
-                self.check_lookup(parent).await?;
-                if let Some(alias) = self.handles().alias(parent) {
-                    match Box::pin(self.successor(alias)).await? {
-                        Some(real) => parent = real,
-                        None => return Box::pin(self.lookup_in_alias(alias, name)).await,
-                    }
-                }
-                self.handles().note_name(parent, bytes);
-                let query = Query::Lookup { parent, name };
-                let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
-                    Err(Errno::ENOENT) if bytes == SNAPSHOTS => return Box::pin(self.lookup_list(parent)).await,
-                    answer => typed(answer?)?,
-                };
-                (Some(query), found)
-            }
+            b"." => self.by_number(parent).await?,
+            b".." => self.ask(ask::parent(parent)).await?,
+            _ => return self.lookup_name(translate::location(parent, name)?).await,
         };
-        self.mounted.locks.indexes().record(found.ino, name.as_encoded_bytes());
-        let mut entry = self.entry(found).await?;
-        if let Some(Query::Lookup { parent, name }) = &query {
-            entry.grant = self.after_lookup(*parent, name, &found).await;
+        self.entry(found).await.map(Some)
+    }
+
+    async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
+        let Location { mut parent, name } = at.clone();
+        self.check_lookup(parent).await?;
+        if let Some(alias) = self.handles().alias(parent) {
+            match Box::pin(self.successor(alias)).await? {
+                Some(real) => parent = real,
+                None => return Box::pin(self.lookup_in_alias(alias, name)).await.map(Some),
+            }
         }
-        Ok(Entry { query, ..entry })
+        self.handles().note_name(parent, name.as_bytes());
+        let query = Query::Lookup { parent, name };
+        let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
+            Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
+                return Box::pin(self.lookup_list(parent)).await.map(Some);
+            }
+            Err(Errno::ENOENT) => return if self.after_lookup(at, None).await { Ok(None) } else { Err(Errno::ENOENT) },
+            answer => typed(answer?)?,
+        };
+        self.mounted.locks.indexes().record(found.ino, at.name.as_bytes());
+        let entry = self.entry(found).await?;
+        let may_cache_name = self.after_lookup(at, Some(&found)).await;
+        Ok(Some(Entry { query: Some(query), may_cache_name, ..entry }))
     }
 
     pub(super) async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
@@ -116,7 +117,7 @@ impl Call {
             attributes: self.for_kernel(attributes, Purpose::Unknown).await,
             query: None,
             lookup,
-            grant: None,
+            may_cache_name: false,
             caller: self.caller(),
         })
     }
@@ -129,12 +130,21 @@ impl Call {
     }
 
     pub async fn make(&self, parent: Ino, name: &OsStr, node: NewNode, mode: CreateMode) -> Result<Entry, Errno> {
-        let (name, CreateMode { mode, umask }) = (translate::name(name)?, mode);
-        self.entry(typed(self.submit(Command::Make { parent, name, node, mode, umask }).await?)?).await
+        let (location, CreateMode { mode, umask }) = (translate::location(parent, name)?, mode);
+        let made = self.submit(Command::Make { parent, name: location.name.clone(), node, mode, umask }).await?;
+        self.new_entry(&location, typed(made)?).await
+    }
+
+    /// The reply to a change that has created this name.
+    async fn new_entry(&self, location: &Location, attributes: Attributes) -> Result<Entry, Errno> {
+        let entry = self.entry(attributes).await?;
+        self.after_name_change(&[(location, None)]).await;
+        Ok(entry)
     }
 
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
-        let name = translate::name(name)?;
+        let location = translate::location(parent, name)?;
+        let name = location.name.clone();
         // Only the kernel knows whether a file of `O_TMPFILE` may get a name. It sends no request if the file may not.
         let command = if self.handles().is_nameless(ino) {
             Command::LinkNameless { ino, parent, name }
@@ -143,7 +153,7 @@ impl Call {
         };
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.handles().set_named(ino);
-        let entry = self.entry(linked).await?;
+        let entry = self.new_entry(&location, linked).await?;
         self.inodes().with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
@@ -168,13 +178,15 @@ impl Call {
             let seen = self.find(&location, freshness).await?;
             self.check_remove(parent, &seen).await?;
             let removed = self.unlinking(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await;
-            self.after_name_change(&seen).await;
             match removed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    self.after_name_change(&[(&location, None)]).await;
+                    return Ok(());
+                }
             }
         }
     }
@@ -207,23 +219,29 @@ impl Call {
                 Some(replaced) => self.unlinking(&replaced, self.try_submit(command)).await,
                 None => self.try_submit(command).await,
             };
-            for changed in [Some(moved), replaced.flatten()].into_iter().flatten() {
-                self.after_name_change(&changed).await;
-            }
             match renamed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
                 Ok(_) => {
-                    self.mounted.kernel.places().note_rename(moved.ino, from_node, to_node);
-                    if let Some(other) = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange) {
-                        self.mounted.kernel.places().note_rename(other.ino, to_node, from_node);
+                    let exchanged = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange);
+                    self.note_rename(moved.ino, &to, [from_node, to_node]);
+                    if let Some(other) = exchanged {
+                        self.note_rename(other.ino, &from, [to_node, from_node]);
                     }
+                    self.after_name_change(&[(&from, Some(&to)), (&to, exchanged.and(Some(&from)))]).await;
                     return Ok(());
                 }
             }
         }
+    }
+
+    fn note_rename(&self, ino: Ino, to: &Location, [from_node, to_node]: [INodeNo; 2]) {
+        self.mounted.kernel.places().note_rename(ino, from_node, to_node);
+        self.inodes().with(ino, |inode| inode.note_move());
+        // A program may open the new name without a lookup.
+        self.mounted.locks.indexes().record(ino, to.name.as_bytes());
     }
 
     /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
@@ -241,7 +259,7 @@ impl Call {
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
                 self.handles().note_written(made.ino);
-                Ok(Created { entry: self.entry(made).await?, flags, open })
+                Ok(Created { entry: self.new_entry(&location, made).await?, flags, open })
             }
         }
     }

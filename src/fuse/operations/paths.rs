@@ -1,75 +1,149 @@
 //! Keeps the [names that the kernel caches](crate::kernel_cache::names) current.
 
-use super::call::{Call, typed};
-use crate::kernel_cache::names::UnsentNameGrant;
-use keelfs_fs::{Attributes, FileKind, Ino, Name, Query};
+use super::call::Call;
+use super::xattrs::lists_acl;
+use crate::files::alias::{SNAPSHOTS, is_alias};
+use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
+use fuser::Errno;
+use keelfs_fs::{Attributes, FileKind, Ino, Location, Query};
+use keelfs_proxy::ask;
 
 impl Call {
     /// Wait until the kernel has no outdated name in this directory. A path goes on only after this reply.
-    ///
-    /// The reply to a lookup need not wait: the kernel may cache new attributes only after it has asked for them alone.
     pub async fn before_search(&self, parent: &Attributes) {
-        if parent.kind == FileKind::Directory
-            && let Some(names) = self.mounted.kernel.names()
+        let Some(names) = self.mounted.kernel.names().filter(|_| parent.kind == FileKind::Directory) else { return };
+        // After a change of permissions, lookups must reach the mount, which checks them again.
+        let has_new_permissions = !self.inodes().learn(parent, |inode| inode.has_known_permissions());
+        let doubted = if self.proxy().has_lease() && !has_new_permissions {
+            names.grants().doubted_in(parent.ino)
+        } else {
+            names.grants().in_directory(parent.ino)
+        };
+        // Boxed: most requests do not need these futures.
+        if has_new_permissions {
+            Box::pin(names.ended(doubted)).await;
+        } else if !doubted.is_empty() {
+            Box::pin(self.right_or_ended(names, doubted)).await;
+        }
+    }
+
+    async fn right_or_ended(&self, names: &CachedNames, doubted: Vec<GrantId>) {
+        let check_each = async {
+            for id in &doubted {
+                let Some(name) = names.grants().get(*id).cloned() else { continue };
+                if !self.is_right(&name).await {
+                    names.ended(vec![*id]).await;
+                }
+            }
+        };
+        // A check can take long, for example if a mount has died with the inode's delegation.
+        tokio::select! {
+            biased;
+            () = check_each => {}
+            () = names.ended(doubted.clone()) => {}
+        }
+    }
+
+    /// Prepare the reply to a lookup. Returns whether the kernel may cache the result.
+    pub async fn after_lookup(&self, at: Location, found: Option<&Attributes>) -> bool {
+        let Some(names) = self.mounted.kernel.names() else { return false };
+        if let Some(found) = found
+            && self.inodes().with(found.ino, |inode| inode.note_lookup(&at)) != Some(true)
         {
-            names.outdated_expired(parent, self.proxy().has_lease()).await;
+            if found.kind == FileKind::Directory {
+                // The kernel may be about to move the directory. A late reply would give its time to the new name.
+                let old = names.grants().elsewhere(found.ino, &at);
+                Box::pin(names.ended(old)).await;
+            }
+            return false;
+        }
+        let name = CachedName { at, found: found.map(|found| found.ino) };
+        let is_wanted = names.policy().note_lookup(&name);
+        if !is_wanted || !self.proxy().has_lease() {
+            return false;
+        }
+        let Some(id) = names.grant(name, self.caller()) else { return false };
+        let may_cache = Box::pin(self.may_cache(names, id)).await;
+        if !may_cache {
+            names.grants().remove(id);
+        }
+        may_cache
+    }
+
+    /// Prepare the reply to a change of this mount, after which the kernel updates these names itself. Each name comes
+    /// with the name to which it moves. The request must not fail afterwards.
+    pub async fn after_name_change(&self, changed: &[(&Location, Option<&Location>)]) {
+        let Some(names) = self.mounted.kernel.names() else { return };
+        let mut grants = Vec::new();
+        for (from, to) in changed {
+            grants.extend(names.grants().of_name(from.parent, &from.name).into_iter().map(|id| (id, *to)));
+        }
+        if !grants.is_empty() {
+            Box::pin(self.follow_kernel(names, grants)).await;
         }
     }
 
-    /// Prepare the reply to a lookup. `Some`: the kernel may cache the name.
-    pub async fn after_lookup(&self, parent: Ino, name: &Name, found: &Attributes) -> Option<UnsentNameGrant> {
-        let names = self.mounted.kernel.names().filter(|_| found.kind == FileKind::Directory)?;
-        let has_moved = self.inodes().with(found.ino, |inode| {
-            inode.note_lookup(parent, name);
-            inode.has_moved_lately()
-        })?;
-        if has_moved {
-            // The kernel is about to move the directory. A late reply would give its time to the new name.
-            names.directory_expired(found.ino).await;
-            return None;
+    async fn follow_kernel(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
+        let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
+        // A late reply would give its time to the changed name.
+        names.processed(ids.clone()).await;
+        for (id, to) in grants {
+            let Some(to) = to else { continue };
+            let Some(moved) = names.grants().copy(id, to) else { continue };
+            let is_kept = async { self.query(lookup(to)).await.is_ok() && self.may_cache(names, moved).await };
+            tokio::select! {
+                biased;
+                true = is_kept => {}
+                () = names.ended(vec![moved]) => {}
+            }
         }
-        let before = self.parent_of_cacheable(parent, name, found.ino)?;
-        let grant = names.grant(before, name, found.ino, self.tid)?;
-        // Only a change after the record is certain to find the grant.
-        if self.parent_of_cacheable(parent, name, found.ino) != Some(before) {
-            grant.withdraw();
-            return None;
-        }
-        Some(grant)
+        // The kernel updates only one of several copies of a directory.
+        ids.retain(|id| self.has_one_node(id.parent));
+        names.end_with_reply(ids, self.caller());
     }
 
-    /// Prepare the reply to a rename or a removal. The kernel keeps the time of the old name for a new one.
-    pub async fn after_name_change(&self, moved: &Attributes) {
-        if moved.kind == FileKind::Directory
-            && let Some(names) = self.mounted.kernel.names()
-        {
-            self.inodes().with(moved.ino, |inode| inode.note_rename());
-            names.directory_expired(moved.ino).await;
+    /// Prepare a change of names in this directory that the kernel does not learn of.
+    pub async fn before_hidden_change(&self, directory: Ino) {
+        if let Some(names) = self.mounted.kernel.names() {
+            Box::pin(names.vacate(directory)).await;
         }
     }
 
-    /// The current attributes of the parent, if the kernel may cache this name of a directory.
-    fn parent_of_cacheable(&self, parent: Ino, name: &Name, directory: Ino) -> Option<Attributes> {
-        let mounted = &self.mounted;
-        let is_suitable = mounted.kernel.inodes().with(directory, |inode| inode.has_busy_stable_name())?
-            && mounted.proxy.has_lease()
-            && mounted.kernel.places().is_at_rest(directory)
-            // Another directory can become the root without any change of this one.
-            && !mounted.root.is_followed(parent);
-        if !is_suitable {
-            return None;
-        }
-        let current = self.cached_attributes(&Query::Attributes { ino: parent })?;
-        let is_known =
-            mounted.kernel.inodes().with(parent, |inode| inode.newest == current && inode.has_known_permissions())?;
-        (is_known && self.cached_ino(parent, name) == Some(directory)).then_some(current)
+    /// The grant is recorded first, because only a later change is certain to find it.
+    async fn may_cache(&self, names: &CachedNames, id: GrantId) -> bool {
+        let Some(name) = names.grants().get(id).cloned() else { return false };
+        let parent = name.at.parent;
+        let is_of_snapshots = name.at.name.as_bytes() == SNAPSHOTS || is_alias(parent) || parent.snapshot().is_some();
+        let is_suitable = !is_of_snapshots
+            && !names.policy().is_contended(parent)
+            && self.has_one_node(parent)
+            && name.found.is_none_or(|ino| self.has_one_node(ino))
+            && self.inodes().with(parent, |inode| inode.has_known_permissions()) == Some(true);
+        // An answer is in memory only if no change of it has been announced.
+        is_suitable
+            && self.proxy().has_lease()
+            && self.cached(&lookup(&name.at)).is_some()
+            && self.is_right(&name).await
     }
 
-    fn cached_ino(&self, parent: Ino, name: &Name) -> Option<Ino> {
-        Some(self.cached_attributes(&Query::Lookup { parent, name: name.clone() })?.ino)
+    /// Whether the name leads where the kernel thinks, and a lookup would bring the kernel no new owner or ACL.
+    async fn is_right(&self, CachedName { at, found }: &CachedName) -> bool {
+        let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;
+        let Some(ino) = *found else { return current == Err(Errno::ENOENT) };
+        let Some(current) = current.ok().filter(|current| current.ino == ino) else { return false };
+        let is_known = self.inodes().with(ino, |inode| {
+            inode.learn(&current);
+            inode.has_known_permissions() && !inode.may_have_acl()
+        });
+        is_known == Some(true) && self.ask(ask::list_xattrs(ino)).await.is_ok_and(|names| !lists_acl(&names))
     }
 
-    fn cached_attributes(&self, query: &Query) -> Option<Attributes> {
-        self.cached(query)?.and_then(typed).ok()
+    /// The root of a mount of a subdirectory can become another directory without any change of this one.
+    fn has_one_node(&self, ino: Ino) -> bool {
+        self.mounted.kernel.places().is_at_rest(ino) && !self.mounted.root.is_followed(ino)
     }
+}
+
+fn lookup(at: &Location) -> Query {
+    Query::Lookup { parent: at.parent, name: at.name.clone() }
 }

@@ -161,10 +161,10 @@ impl Call {
 
     /// An inode that must not be one of snapshots.
     pub async fn live(&self, number: INodeNo) -> Result<Ino, Errno> {
-        match self.handles().alias(self.ino(number)) {
-            Some(alias) => Box::pin(self.successor(alias)).await?.ok_or(Errno::EROFS),
-            None => Ok(self.ino(number)),
-        }
+        let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
+        let real = Box::pin(self.successor(alias)).await?.ok_or(Errno::EROFS)?;
+        self.before_hidden_change(real).await;
+        Ok(real)
     }
 
     /// The real directory that has taken the place of this `.snapshots`, for programs that still have that open. The

@@ -129,6 +129,7 @@ impl Call {
     /// `user.keelfs.txn`: a failed check is `EBUSY`, as with `cas`.
     async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
+        self.before_hidden_change(directory).await;
         let failed = |failure| of_failure(&failure, Kind::Change);
         let (sender, checks) = (self.sender().await?, transaction.checks.len());
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {

@@ -30,12 +30,12 @@ impl Replayed {
         Replayed(Call { deadline: call.deadline.min(Instant::now() + REQUEST_TIME), ..call })
     }
 
-    pub async fn lookup(self, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
+    pub async fn lookup(self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
         if name == PROBE {
             return Err(Errno::from_i32(PROBE_ERROR));
         }
         match self.0.mounted.replay.shown(parent, &translate::name(name)?) {
-            Some(shown) => self.entry(shown.ok_or(Errno::ENOENT)?).await,
+            Some(shown) => self.entry(shown.ok_or(Errno::ENOENT)?).await.map(Some),
             None => self.0.lookup(parent, name).await,
         }
     }

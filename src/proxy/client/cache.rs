@@ -50,6 +50,7 @@ pub struct Cache {
     pub(super) kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
     awake: Awake,
     on_drop: OnDrop,
+    pub(crate) on_change_by_other: OnceLock<OnDrop>,
     pub(crate) delay: OnceLock<Delay>,
     /// An answer was asked for since the last call of [`Cache::was_used`].
     is_used: AtomicBool,
@@ -217,6 +218,7 @@ impl Cache {
             kept,
             awake: Awake::new(),
             on_drop,
+            on_change_by_other: OnceLock::new(),
             delay: OnceLock::new(),
             is_used: AtomicBool::new(false),
             wanted: Arc::default(),
@@ -246,6 +248,9 @@ impl Cache {
         (lease.node, lease.time) = (Some(node), Some((sent, until)));
         if objects.is_none_or(|objects| !objects.is_empty()) {
             (self.on_drop)(objects);
+            if let Some(on_change_by_other) = self.on_change_by_other.get() {
+                on_change_by_other(objects);
+            }
         }
         true
     }

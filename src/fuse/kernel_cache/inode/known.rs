@@ -17,8 +17,7 @@ pub struct KernelInode {
     pub pages: Pages,
     pub caching: Caching,
     pub replies: Replies,
-    /// Only of a directory.
-    pub(super) name: Option<Box<NameUse>>,
+    pub(super) name: NameUse,
     /// Held while the kernel is being updated, and while a link is being removed.
     pub lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) now: Instant,
@@ -76,15 +75,11 @@ pub(super) enum Steadiness {
     Unsteady,
 }
 
-/// The lookups that have found a directory.
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct NameUse {
-    /// Of the parent and the name in the last one.
-    pub(super) hash: u64,
-    pub(super) last_lookup: Option<Instant>,
-    /// How many have followed each other closely.
-    pub(super) lookups: u32,
+    /// Of the parent and the name in the last lookup.
+    pub(super) hash: Option<u64>,
     pub(super) moved: Option<Instant>,
 }
 
@@ -131,7 +126,7 @@ impl KernelInode {
             pages,
             caching,
             replies,
-            name: None,
+            name: NameUse::default(),
             lock,
             now,
         }

@@ -1,179 +1,201 @@
 //! The [grants](super::grants) of a mount, with the kernel's clock and its threads.
 
-use super::grants::{NameGrants, Stage};
+use super::grants::{CachedName, GrantId, NameGrants, Requester};
+use super::policy::Policy;
 use crate::callers::proc;
 use crate::callers::threads::{Awake, Progress};
+use crate::kernel_cache::inode::Caller;
 use crate::kernel_cache::times::LATE_TIME;
 use keelfs_base::timing::STALLED_THREAD_TIME;
-use keelfs_fs::{Attributes, Ino, Name, Object};
-use parking_lot::{Mutex, MutexGuard};
+use keelfs_fs::{Ino, Object};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_getres, clock_gettime};
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long the kernel may cache a name. It rounds this up to ticks, which usually take 4 ms.
-pub const NAME_TIME: Duration = Duration::from_micros(3900);
-/// If two waits fall within this time, the mount caches no names for this time. So waits take at most a few percent of
-/// a program's time.
-const PAUSE_TIME: Duration = Duration::from_secs(1);
+/// How long the kernel may cache a name, if the ticks of its clock are short enough.
+const NAME_TIME_MAX: Duration = Duration::from_millis(40);
 /// How often the mount looks for threads that have processed their reply without another request.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
+/// A shorter wait costs about as much as the change itself, and does not count for the [`Policy`].
+const SHORT_WAIT_TIME: Duration = Duration::from_millis(10);
 
-pub struct CachedNames(Mutex<NamesState>);
-
-struct NamesState {
-    grants: NameGrants,
-    /// The grants for which the next confirmation of changes must wait.
-    touched: Vec<u64>,
-    last_wait: Option<Duration>,
-    paused_until: Duration,
-    next_sweep: Duration,
+pub struct CachedNames {
+    /// How long the kernel may cache a name.
+    pub time: Duration,
+    state: Mutex<NamesState>,
 }
 
-/// Drop this only after the reply was sent. Until then its thread sleeps, which would pass for having processed it.
-pub struct UnsentNameGrant {
-    names: Arc<CachedNames>,
-    number: u64,
+#[derive(Default)]
+struct NamesState {
+    grants: NameGrants,
+    policy: Policy,
+    /// The grants for which the next confirmation of changes must wait.
+    awaited: Vec<GrantId>,
+    is_sweeping: bool,
 }
 
 impl CachedNames {
-    /// `None`: this process cannot observe its callers.
+    /// `None`: this process cannot observe its callers, or the kernel's ticks are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
-        // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`).
-        let ticks = NAME_TIME.as_nanos().div_ceil(tick.as_nanos().max(1)) as u32 + 1;
-        let grants = NameGrants::new(tick * ticks);
-        let state = NamesState {
-            grants,
-            touched: Vec::new(),
-            last_wait: None,
-            paused_until: Duration::ZERO,
-            next_sweep: Duration::ZERO,
-        };
-        proc::is_own().then(|| Arc::new(CachedNames(Mutex::new(state))))
+        // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`), and the mount may
+        // notice the end a tick later.
+        let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(2 * tick + POLL_PAUSE)?);
+        let ticks = longest.as_nanos().checked_div(tick.as_nanos())? as u32;
+        // The kernel rounds up.
+        let time = (tick * ticks).checked_sub(tick / 2)?;
+        let state = NamesState { grants: NameGrants::new(tick * (ticks + 1)), ..NamesState::default() };
+        proc::is_own().then(|| Arc::new(CachedNames { time, state: Mutex::new(state) }))
     }
 
-    /// Record that this thread is about to get a name that the kernel may cache. `None`: the kernel may not.
-    pub fn grant(
-        self: &Arc<Self>,
-        parent: Attributes,
-        name: &Name,
-        directory: Ino,
-        tid: u32,
-    ) -> Option<UnsentNameGrant> {
-        let is_paused = now() < self.0.lock().paused_until;
-        if is_paused {
-            return None;
+    pub fn grants(&self) -> MappedMutexGuard<'_, NameGrants> {
+        MutexGuard::map(self.current(), |state| &mut state.grants)
+    }
+
+    pub fn policy(&self) -> MappedMutexGuard<'_, Policy> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.policy)
+    }
+
+    /// Record that this caller is about to get a name that the kernel may cache. `None`: the kernel may not.
+    pub fn grant(self: &Arc<Self>, name: CachedName, caller: Caller) -> Option<GrantId> {
+        let requester = requester(caller)?;
+        let mut state = self.current();
+        if !std::mem::replace(&mut state.is_sweeping, true) {
+            tokio::spawn(self.clone().sweep());
         }
-        let caller = Progress::of(tid)?;
-        self.sweep();
-        let number = self.current().grants.add(parent, name.clone(), directory, caller)?;
-        Some(UnsentNameGrant { names: self.clone(), number })
+        state.grants.add(name, requester)
+    }
+
+    /// See [`NameGrants::end_with_reply`]. If the mount cannot see the caller, the names only expire.
+    pub fn end_with_reply(&self, ids: Vec<GrantId>, caller: Caller) {
+        if let Some(requester) = requester(caller) {
+            self.grants().end_with_reply(ids, requester);
+        }
     }
 
     /// This thread waits for the reply to a new request.
     pub fn note_request(&self, tid: u32) {
-        self.0.lock().grants.note_request(tid, now());
+        self.state.lock().grants.note_request(tid, now());
+    }
+
+    pub fn note_sent(&self, caller: Caller) {
+        self.state.lock().grants.note_sent(caller.tid, caller.arrived);
     }
 
     /// These objects are about to change. `None`: any, and the lease may have ended.
     pub fn touch(&self, objects: Option<&[Object]>) {
-        let NamesState { grants, touched, .. } = &mut *self.current();
-        touched.retain(|number| grants.stage(*number).is_some());
-        touched.extend(grants.touch(objects));
+        let mut grants = self.grants();
+        let ids = named(&grants, objects);
+        grants.doubt(&ids);
     }
 
-    /// Wait until the names that were touched since the last call have expired, unless a thread stalls.
+    /// It is another client that changes these objects. Returns the directories in which the name of a changing inode is
+    /// cached: without a lookup, nothing would bring the kernel a new owner or ACL.
+    pub fn touch_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
+        let NamesState { grants, policy, awaited, .. } = &mut *self.current();
+        *awaited = named(grants, objects);
+        let Some(objects) = objects else { return Vec::new() };
+        for id in awaited {
+            policy.note_contention(id.parent);
+        }
+        let mut doubted = Vec::new();
+        for object in objects {
+            if let Object::Inode(ino) = object {
+                policy.note_change_by_other(*ino);
+                doubted.extend(grants.of_inode(*ino));
+            }
+        }
+        grants.doubt(&doubted);
+        doubted.iter().map(|id| Object::Inode(id.parent)).collect()
+    }
+
+    /// Wait until the names that another client changes have expired, unless a thread stalls.
     pub async fn touched_expired(self: Arc<Self>) {
-        let mut numbers = std::mem::take(&mut self.0.lock().touched);
-        numbers.retain(|number| self.stage(*number).is_some());
+        let ids = std::mem::take(&mut self.state.lock().awaited);
         // After a timeout, the paths through these names wait instead.
-        let _ = timeout(STALLED_THREAD_TIME, self.all_expired(numbers)).await;
+        let _ = timeout(STALLED_THREAD_TIME, self.ended(ids)).await;
     }
 
-    /// Wait until the kernel uses no outdated name in this parent.
-    pub async fn outdated_expired(&self, parent: &Attributes, has_lease: bool) {
-        let numbers = self.current().grants.outdated(parent, has_lease);
-        self.all_expired(numbers).await;
+    /// Wait until the kernel caches no name in this directory, and keep it so for some time.
+    pub async fn vacate(&self, directory: Ino) {
+        self.policy().note_contention(directory);
+        let ids = self.grants().in_directory(directory);
+        self.ended(ids).await;
     }
 
-    /// Wait until the kernel uses no name of this directory without asking.
-    pub async fn directory_expired(&self, directory: Ino) {
-        let numbers = self.current().grants.of_directory(directory);
-        self.all_expired(numbers).await;
+    /// Wait until the kernel no longer uses these names.
+    pub async fn ended(&self, ids: Vec<GrantId>) {
+        self.wait_while(ids, |grants, id| grants.get(id).is_some()).await;
     }
 
-    /// Wait until the names of these grants have expired.
-    async fn all_expired(&self, numbers: Vec<u64>) {
-        if !numbers.is_empty() {
-            self.note_wait();
-        }
-        for number in numbers {
-            // Boxed: most requests do not need this future.
-            Box::pin(self.expired(number)).await;
-        }
+    /// Wait until the time of these names has begun.
+    pub async fn processed(&self, ids: Vec<GrantId>) {
+        self.wait_while(ids, NameGrants::is_unprocessed).await;
     }
 
-    fn note_wait(&self) {
-        let mut state = self.0.lock();
-        if state.last_wait.is_some_and(|last| now() < last + PAUSE_TIME) {
-            state.paused_until = now() + PAUSE_TIME;
-        }
-        state.last_wait = Some(now());
-    }
-
-    async fn expired(&self, number: u64) {
-        let mut awake = None;
-        while let Some(stage) = self.stage(number) {
-            if let Stage::Sent { caller } = stage {
-                awake = awake.or_else(|| Awake::of(caller.tid));
-                if !awake.as_ref().is_some_and(Awake::may_be_stalled) || caller.has_processed_reply(LATE_TIME) {
-                    self.0.lock().grants.note_processed(number, now());
+    async fn wait_while(&self, mut ids: Vec<GrantId>, is_awaited: fn(&NameGrants, GrantId) -> bool) {
+        let begun = Instant::now();
+        let mut first_seen = HashMap::new();
+        while !ids.is_empty() {
+            let unprocessed = self.grants().unprocessed(|id| ids.contains(id));
+            for requester @ Requester { thread, arrived } in unprocessed {
+                let awake = first_seen.entry((thread.tid, arrived)).or_insert_with(|| Awake::of(thread.tid));
+                if !awake.as_ref().is_some_and(Awake::may_be_stalled) || thread.has_processed_reply(LATE_TIME) {
+                    self.grants().note_processed(requester, now());
                 }
             }
-            sleep(POLL_PAUSE).await;
+            if begun.elapsed() >= SHORT_WAIT_TIME {
+                self.policy().note_wait(begun);
+            }
+            ids.retain(|id| is_awaited(&self.grants(), *id));
+            if !ids.is_empty() {
+                sleep(POLL_PAUSE).await;
+            }
         }
     }
 
-    fn stage(&self, number: u64) -> Option<Stage> {
-        self.current().grants.stage(number)
-    }
-
-    fn sweep(&self) {
-        let mut state = self.0.lock();
-        if now() < state.next_sweep {
-            return;
-        }
-        state.next_sweep = now() + SWEEP_INTERVAL;
-        let unprocessed = state.grants.unprocessed();
-        drop(state);
-        for (number, caller) in unprocessed {
-            if caller.has_processed_reply(LATE_TIME) {
-                self.0.lock().grants.note_processed(number, now());
+    /// Without this, a change would wait for a name that a sleeping thread has looked up long ago.
+    async fn sweep(self: Arc<Self>) {
+        loop {
+            sleep(SWEEP_INTERVAL).await;
+            let unprocessed = self.grants().unprocessed(|_| true);
+            for requester in unprocessed {
+                if requester.thread.has_processed_reply(LATE_TIME) {
+                    self.grants().note_processed(requester, now());
+                }
+            }
+            let mut state = self.current();
+            if state.grants.is_empty() {
+                state.is_sweeping = false;
+                return;
             }
         }
     }
 
     /// The state without the names that have expired. Ticks can be late, and only the coarse clock follows them.
     fn current(&self) -> MutexGuard<'_, NamesState> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
         state
     }
 }
 
-impl UnsentNameGrant {
-    pub fn withdraw(self) {
-        self.names.0.lock().grants.withdraw(self.number);
-    }
+/// The grants of the names among these objects. `None`: all.
+fn named(grants: &NameGrants, objects: Option<&[Object]>) -> Vec<GrantId> {
+    let of_object = |object: &Object| match object {
+        Object::Name(parent, name) => grants.of_name(*parent, name),
+        Object::Inode(_) => Vec::new(),
+    };
+    objects.map_or_else(|| grants.all(), |objects| objects.iter().flat_map(of_object).collect())
 }
 
-impl Drop for UnsentNameGrant {
-    fn drop(&mut self) {
-        self.names.0.lock().grants.note_sent(self.number);
-    }
+/// `None`: `/proc` does not show the thread.
+fn requester(caller: Caller) -> Option<Requester> {
+    Some(Requester { thread: Progress::of(caller.tid)?, arrived: caller.arrived })
 }
 
 fn now() -> Duration {

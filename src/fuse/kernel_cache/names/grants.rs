@@ -1,141 +1,225 @@
 //! The names that the kernel may have cached. Nothing here reads a clock, so a model can drive it.
 
 use crate::callers::threads::Progress;
-use keelfs_fs::{Attributes, Ino, Name, Object};
-use std::time::Duration;
+use keelfs_fs::{Ino, Location, Name};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Each request searches all grants. A busy program has about ten.
-const GRANTS_MAX: usize = 128;
+/// More than a mount can answer in the lifetime of a name.
+const GRANTS_MAX: usize = 10_000;
 
-/// One reply that lets the kernel cache the name of a directory.
-struct NameGrant {
+/// What a reply has let the kernel cache.
+#[derive(Clone)]
+pub struct CachedName {
+    pub at: Location,
+    /// `None`: the name does not exist.
+    pub found: Option<Ino>,
+}
+
+/// In this order, the grants of one directory are adjacent, and so are those of one name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GrantId {
+    pub parent: Ino,
+    name_hash: u64,
     number: u64,
-    /// An [`Object::Name`].
-    name: Object,
-    directory: Ino,
-    /// The name is right at least as long as the parent has these attributes.
-    parent: Attributes,
-    /// The lease has reported a change of the name, or has ended.
-    is_touched: bool,
-    stage: Stage,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    Unsent { caller: Progress },
-    Sent { caller: Progress },
-    Processed { expires: Duration },
+/// A request, and the progress of its thread while it waited for the reply.
+#[derive(Clone, Copy)]
+pub struct Requester {
+    pub thread: Progress,
+    pub arrived: Instant,
 }
 
+struct Grant {
+    name: CachedName,
+    /// `None`: the reply may be unprocessed.
+    expires: Option<Duration>,
+}
+
+/// A reply that its thread may not have processed yet.
+struct Reply {
+    requester: Requester,
+    /// Until then the thread sleeps, which would pass for having processed the reply.
+    is_sent: bool,
+    effect: Effect,
+}
+
+enum Effect {
+    Caches(GrantId),
+    /// The reply to a change, after which the kernel removes or moves these names itself.
+    Ends(Vec<GrantId>),
+}
+
+#[derive(Default)]
 pub struct NameGrants {
-    grants: Vec<NameGrant>,
+    grants: BTreeMap<GrantId, Grant>,
+    by_inode: BTreeSet<(Ino, GrantId)>,
+    by_expiry: BTreeSet<(Duration, GrantId)>,
+    /// The name or its inode may have changed.
+    doubted: BTreeSet<GrantId>,
+    /// By thread.
+    replies: HashMap<u32, Reply>,
     last_number: u64,
     /// The longest time for which the kernel uses a name after the reply was processed.
     lifetime: Duration,
 }
 
-impl NameGrants {
-    pub fn new(lifetime: Duration) -> NameGrants {
-        NameGrants { grants: Vec::new(), last_number: 0, lifetime }
+impl GrantId {
+    const MIN: GrantId = GrantId { parent: Ino(0), name_hash: 0, number: 0 };
+    const MAX: GrantId = GrantId { parent: Ino(u64::MAX), name_hash: u64::MAX, number: u64::MAX };
+
+    fn new(parent: Ino, name: &Name, number: u64) -> GrantId {
+        GrantId { parent, name_hash: xxh3_64(name.as_bytes()), number }
     }
 
-    /// Returns the number of the new grant. `None`: there are too many.
-    pub fn add(&mut self, parent: Attributes, name: Name, directory: Ino, caller: Progress) -> Option<u64> {
+    fn all_in(parent: Ino) -> RangeInclusive<GrantId> {
+        GrantId { parent, ..GrantId::MIN }..=GrantId { parent, ..GrantId::MAX }
+    }
+}
+
+/// How grants begin and end.
+impl NameGrants {
+    pub fn new(lifetime: Duration) -> NameGrants {
+        NameGrants { lifetime, ..NameGrants::default() }
+    }
+
+    /// The reply to this request will let the kernel cache the name. `None`: there are too many grants.
+    pub fn add(&mut self, name: CachedName, requester: Requester) -> Option<GrantId> {
         if self.grants.len() >= GRANTS_MAX {
             return None;
         }
-        self.last_number += 1;
-        self.grants.push(NameGrant {
-            number: self.last_number,
-            name: Object::Name(parent.ino, name),
-            directory,
-            parent,
-            is_touched: false,
-            stage: Stage::Unsent { caller },
-        });
-        Some(self.last_number)
+        let id = self.insert(name);
+        self.expect_reply(requester, Effect::Caches(id));
+        Some(id)
     }
 
-    /// The reply does not let the kernel cache the name after all.
-    pub fn withdraw(&mut self, number: u64) {
-        self.grants.retain(|grant| grant.number != number);
+    /// A rename gives the remaining time of a name to the new name. The reply with that time must have been processed.
+    pub fn copy(&mut self, id: GrantId, to: &Location) -> Option<GrantId> {
+        let grant = self.grants.get(&id)?;
+        let expires = grant.expires?;
+        let copy = self.insert(CachedName { at: to.clone(), found: Some(grant.name.found?) });
+        self.set_expiry(copy, expires);
+        Some(copy)
     }
 
-    pub fn note_sent(&mut self, number: u64) {
-        if let Some(grant) = self.find(number)
-            && let Stage::Unsent { caller } = grant.stage
-        {
-            grant.stage = Stage::Sent { caller };
+    /// The kernel stops using these names when it processes the reply to this request.
+    pub fn end_with_reply(&mut self, ids: Vec<GrantId>, requester: Requester) {
+        self.expect_reply(requester, Effect::Ends(ids));
+    }
+
+    pub fn remove(&mut self, id: GrantId) {
+        if let Some(ino) = self.grants.remove(&id).and_then(|grant| grant.name.found) {
+            self.by_inode.remove(&(ino, id));
+        }
+        self.doubted.remove(&id);
+    }
+
+    pub fn doubt(&mut self, ids: &[GrantId]) {
+        self.doubted.extend(ids);
+    }
+
+    pub fn note_sent(&mut self, tid: u32, arrived: Instant) {
+        if let Some(reply) = self.replies.get_mut(&tid).filter(|reply| reply.requester.arrived == arrived) {
+            reply.is_sent = true;
         }
     }
 
-    pub fn note_processed(&mut self, number: u64, now: Duration) {
-        let expires = now + self.lifetime;
-        if let Some(grant) = self.find(number)
-            && let Stage::Sent { .. } = grant.stage
-        {
-            grant.stage = Stage::Processed { expires };
+    pub fn note_processed(&mut self, Requester { thread, arrived }: Requester, now: Duration) {
+        if self.replies.get(&thread.tid).is_some_and(|reply| reply.requester.arrived == arrived) {
+            self.note_request(thread.tid, now);
         }
     }
 
     /// A thread that sends a request has processed its last reply, even if the sender has not recorded it as sent yet.
     pub fn note_request(&mut self, tid: u32, now: Duration) {
-        for grant in &mut self.grants {
-            if matches!(grant.stage, Stage::Unsent { caller } | Stage::Sent { caller } if caller.tid == tid) {
-                grant.stage = Stage::Processed { expires: now + self.lifetime };
-            }
+        match self.replies.remove(&tid).map(|reply| reply.effect) {
+            Some(Effect::Caches(id)) => self.set_expiry(id, now + self.lifetime),
+            Some(Effect::Ends(ids)) => ids.into_iter().for_each(|id| self.remove(id)),
+            None => {}
         }
     }
 
     /// Forget the names that have expired by this tick of the kernel's clock.
     pub fn expire(&mut self, last_tick: Duration) {
-        self.grants.retain(|grant| !matches!(grant.stage, Stage::Processed { expires } if expires <= last_tick));
-    }
-
-    /// `None`: the name has expired.
-    pub fn stage(&mut self, number: u64) -> Option<Stage> {
-        self.find(number).map(|grant| grant.stage)
-    }
-
-    /// These objects are about to change; `None`: any. Returns the grants that this affects for the first time.
-    pub fn touch(&mut self, objects: Option<&[Object]>) -> Vec<u64> {
-        let mut touched = Vec::new();
-        for grant in &mut self.grants {
-            if !grant.is_touched && objects.is_none_or(|objects| objects.contains(&grant.name)) {
-                grant.is_touched = true;
-                touched.push(grant.number);
-            }
+        while let Some(&(_, id)) = self.by_expiry.first().filter(|(expires, _)| *expires <= last_tick) {
+            self.by_expiry.pop_first();
+            self.remove(id);
         }
-        touched
     }
 
-    /// The grants that a path through this parent must not use. Without a lease, no change of a name is reported. After a
-    /// change of permissions, lookups must reach the mount, which checks them again.
-    pub fn outdated(&self, parent: &Attributes, has_lease: bool) -> Vec<u64> {
-        let permissions = |inode: &Attributes| (inode.mode, inode.uid, inode.gid);
-        self.grants
-            .iter()
-            .filter(|grant| grant.parent.ino == parent.ino && grant.parent != *parent)
-            .filter(|grant| grant.is_touched || !has_lease || permissions(&grant.parent) != permissions(parent))
-            .map(|grant| grant.number)
-            .collect()
+    fn insert(&mut self, name: CachedName) -> GrantId {
+        self.last_number += 1;
+        let id = GrantId::new(name.at.parent, &name.at.name, self.last_number);
+        self.by_inode.extend(name.found.map(|ino| (ino, id)));
+        self.grants.insert(id, Grant { name, expires: None });
+        id
     }
 
-    /// The numbers of the grants of any name of this directory.
-    pub fn of_directory(&self, directory: Ino) -> Vec<u64> {
-        self.grants.iter().filter(|grant| grant.directory == directory).map(|grant| grant.number).collect()
+    fn expect_reply(&mut self, requester: Requester, effect: Effect) {
+        self.replies.insert(requester.thread.tid, Reply { requester, is_sent: false, effect });
     }
 
-    /// The number and the thread of each reply that was sent, but may be unprocessed.
-    pub fn unprocessed(&self) -> Vec<(u64, Progress)> {
-        let sent = |grant: &NameGrant| match grant.stage {
-            Stage::Sent { caller } => Some((grant.number, caller)),
-            Stage::Unsent { .. } | Stage::Processed { .. } => None,
+    fn set_expiry(&mut self, id: GrantId, expires: Duration) {
+        if let Some(grant) = self.grants.get_mut(&id) {
+            grant.expires = Some(expires);
+            self.by_expiry.insert((expires, id));
+        }
+    }
+}
+
+/// Which grants there are.
+impl NameGrants {
+    /// `None`: the grant has ended.
+    pub fn get(&self, id: GrantId) -> Option<&CachedName> {
+        self.grants.get(&id).map(|grant| &grant.name)
+    }
+
+    pub fn is_unprocessed(&self, id: GrantId) -> bool {
+        self.grants.get(&id).is_some_and(|grant| grant.expires.is_none())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.grants.is_empty() && self.replies.is_empty()
+    }
+
+    pub fn all(&self) -> Vec<GrantId> {
+        self.grants.keys().copied().collect()
+    }
+
+    pub fn in_directory(&self, parent: Ino) -> Vec<GrantId> {
+        self.grants.range(GrantId::all_in(parent)).map(|(id, _)| *id).collect()
+    }
+
+    pub fn doubted_in(&self, parent: Ino) -> Vec<GrantId> {
+        self.doubted.range(GrantId::all_in(parent)).copied().collect()
+    }
+
+    pub fn of_name(&self, parent: Ino, name: &Name) -> Vec<GrantId> {
+        let same_hash = self.grants.range(GrantId::new(parent, name, 0)..=GrantId::new(parent, name, u64::MAX));
+        same_hash.filter(|(_, grant)| grant.name.at.name == *name).map(|(id, _)| *id).collect()
+    }
+
+    pub fn of_inode(&self, ino: Ino) -> Vec<GrantId> {
+        self.by_inode.range((ino, GrantId::MIN)..=(ino, GrantId::MAX)).map(|(_, id)| *id).collect()
+    }
+
+    /// The grants of this inode under other names.
+    pub fn elsewhere(&self, ino: Ino, at: &Location) -> Vec<GrantId> {
+        let mut ids = self.of_inode(ino);
+        ids.retain(|id| self.get(*id).is_some_and(|name| name.at != *at));
+        ids
+    }
+
+    /// Who was sent a reply about one of the wanted grants, and may not have processed it.
+    pub fn unprocessed(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
+        let is_about_wanted = |reply: &&Reply| match &reply.effect {
+            Effect::Caches(id) => is_wanted(id),
+            Effect::Ends(ids) => ids.iter().any(&is_wanted),
         };
-        self.grants.iter().filter_map(sent).collect()
-    }
-
-    fn find(&mut self, number: u64) -> Option<&mut NameGrant> {
-        self.grants.iter_mut().find(|grant| grant.number == number)
+        let sent = self.replies.values().filter(|reply| reply.is_sent);
+        sent.filter(is_about_wanted).map(|reply| reply.requester).collect()
     }
 }
