@@ -19,7 +19,7 @@
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The proxy keeps
 //! answers in memory under a lease. The kernel caches only attributes that have stopped changing, and for a moment the
-//! names of busy directories. Files are opened for direct IO, so a `read` is one request to this process, and atomic.
+//! names that are in use. Files are opened for direct IO, so a `read` is one request to this process, and atomic.
 //! With the mount option `pages`, files that are open only for reading use the kernel's page cache instead, and the
 //! kernel makes sure before each `read` that it has current attributes.
 //!

@@ -2,6 +2,7 @@
 
 use super::abi::translate::{GENERATION, NO_INODE, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::files::handles::OpenGuard;
+use super::kernel_cache::inode::Caller;
 use super::kernel_cache::places::Route;
 use super::mounted::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
@@ -44,7 +45,8 @@ impl Mounted {
     fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
         let settle = || self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
-        let is_certain = self.kernel.places().is_at_rest(ino) && (settle() == Some(true) || self.is_steady(attributes));
+        let is_certain =
+            self.kernel.places().is_at_rest(ino) && (settle() == Some(true) || self.is_steady(attributes, *caller));
         if let Some(alias) = self.files.handles().alias(ino) {
             return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
@@ -57,7 +59,7 @@ impl Mounted {
     }
 
     /// Whether the kernel may cache attributes that have not settled.
-    fn is_steady(&self, attributes: &Attributes) -> bool {
+    fn is_steady(&self, attributes: &Attributes, caller: Caller) -> bool {
         let ino = attributes.ino;
         // The replay process changes the kernel's copy, and the mount must see the threads that read changing pages.
         if self.options.notify || (self.options.pages && attributes.kind == FileKind::File) {
@@ -65,7 +67,7 @@ impl Mounted {
         }
         let xattrs = self.proxy.cached(&Query::ListXattrs { ino });
         let lacks_acl = matches!(xattrs, Some(Ok(Answer::Bytes(names))) if !lists_acl(&names));
-        lacks_acl && self.kernel.inodes().with(ino, |inode| inode.is_steady(attributes)) == Some(true)
+        lacks_acl && self.kernel.inodes().with(ino, |inode| inode.is_steady(attributes, caller)) == Some(true)
     }
 
     /// The reply to a program that opens a file with these flags.

@@ -124,7 +124,8 @@ impl Call {
     pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
         let Some(lock) = self.lock_after_protected(ino).await else { return };
         let update = self.inodes().with(ino, |inode| {
-            inode.learn_from_write(changed, size);
+            changed.inspect(|changed| inode.learn(changed));
+            inode.note_write_end(size);
             let update = inode.update_before_growth(size);
             inode.note_change(size, self.caller());
             update

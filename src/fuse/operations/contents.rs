@@ -258,7 +258,10 @@ impl Call {
         }
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
         let attributes: Attributes = typed(changed)?;
-        let Some(size) = size else { return Ok(self.before_unconditional_reply(attributes, PROCESS_TIME).await) };
+        let Some(size) = size else {
+            self.inodes().with(ino, |inode| inode.learn_from_setattr(&attributes, &changes));
+            return Ok(self.before_unconditional_reply(attributes, PROCESS_TIME).await);
+        };
         self.mounted.files.overlay().cleared(ino, size..u64::MAX, attributes.version);
         self.after_truncation(&attributes).await;
         Ok(attributes)

@@ -153,8 +153,7 @@ impl OwnChange<'_> {
     pub(crate) fn settled(mut self) {
         if !self.touches.is_empty() {
             // Again, because the shadow of a delegation may have answered for these objects meanwhile.
-            let _lease = self.cache.lease.write();
-            self.cache.report(&self.touches);
+            self.cache.report(&self.cache.lease.write(), &self.touches);
         }
         self.is_settled = true;
     }
@@ -260,7 +259,7 @@ impl Cache {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
         lease.next_change = lease.next_change.max(Some((request.session, Sequence(request.sequence.0 + 1))));
-        self.report(&touches);
+        self.report(&lease, &touches);
         lease.changes.begin(&touches);
         if bugs::is_enabled(Bug::WriterNotInvalidated) {
             lease.changes.end(&std::mem::take(&mut touches));
@@ -271,7 +270,7 @@ impl Cache {
     /// A queued change is in flight until [`Cache::end_queued`].
     pub(crate) fn begin_queued(&self, touches: &[Touch]) {
         let mut lease = self.lease.write();
-        self.report(touches);
+        self.report(&lease, touches);
         lease.changes.begin(touches);
     }
 
@@ -282,16 +281,20 @@ impl Cache {
     /// The front end must drop what the shadow has answered about these inodes. `None`: everything.
     pub(crate) fn report_borrowed(&self, inodes: Option<Vec<Ino>>) {
         let objects: Option<Vec<Object>> = inodes.map(|inodes| inodes.into_iter().map(Object::Inode).collect());
-        let _lease = self.lease.write();
-        (self.on_drop)(objects.as_deref());
+        self.report_objects(&self.lease.write(), objects.as_deref());
     }
 
-    /// Tell the front end of an own change. The caller has locked the lease.
-    fn report(&self, touches: &[Touch]) {
+    /// Tell the front end of an own change.
+    fn report(&self, lease: &Lease, touches: &[Touch]) {
         if !touches.is_empty() {
             let objects: Vec<Object> = touches.iter().map(Touch::object).collect();
-            (self.on_drop)(Some(&objects));
+            self.report_objects(lease, Some(&objects));
         }
+    }
+
+    /// The front end takes single objects to mean that it has missed no change. That is not so after the lease has run out.
+    fn report_objects(&self, lease: &Lease, objects: Option<&[Object]>) {
+        (self.on_drop)(objects.filter(|_| lease.is_valid(&self.awake)));
     }
 
     /// The first request of the newest session that has not begun yet.

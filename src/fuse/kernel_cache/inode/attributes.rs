@@ -3,7 +3,7 @@
 use super::known::{Accepted, KernelInode, Steadiness};
 use super::replies::Caller;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME, SETTLE_TIME};
-use keelfs_fs::{Attributes, FileKind};
+use keelfs_fs::Attributes;
 use std::time::{Duration, Instant};
 
 impl KernelInode {
@@ -16,6 +16,7 @@ impl KernelInode {
         let needs_reply = self.needs_reply();
         let quiet = self.replies.invalidating.until(caller).filter(|_| needs_reply);
         if needs_reply {
+            self.lower_steadiness(Steadiness::Unsteady);
             self.has_new_permissions |= self.accepted.permissions != new.permissions;
             self.replies.protected.add(
                 caller.tid,
@@ -43,41 +44,18 @@ impl KernelInode {
         }
         let disturbances = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
         if disturbances.iter().all(|replies| replies.until(caller).is_none()) && !self.needs_reply() {
+            self.caching.steady_sent.get_or_insert(self.now);
             let sent = *self.caching.sent.get_or_insert(self.now);
             self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
         }
         if self.caching.is_settled {
             self.size.most = self.accepted.size;
         }
-        let is_created = drops_acls && self.caching.steadiness == Steadiness::New;
-        if self.caching.is_settled || is_created {
+        self.caching.is_created |= drops_acls;
+        if drops_acls && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {
             self.caching.steadiness = Steadiness::Steady;
         }
         self.caching.is_settled && !self.has_outdated_pages()
-    }
-
-    /// Whether the kernel may cache these attributes before they have settled, provided that the inode has no ACL. A
-    /// notification can then discard only replies that tell the kernel nothing on which it bases a decision.
-    pub fn is_steady(&self, replied: &Attributes) -> bool {
-        let has_more_cached = self.may_have_acl() || self.pages.were_read || self.has_pages();
-        // The next request for its attributes tells whether the kernel could move the directory.
-        let is_moving = replied.kind == FileKind::Directory && self.has_moved_lately();
-        *replied == self.newest && self.caching.steadiness == Steadiness::Steady && !has_more_cached && !is_moving
-    }
-
-    /// The kernel asks for an ACL, and will cache the answer.
-    pub fn begin_acl_read(&mut self) {
-        self.caching.acl_reads = self.caching.acl_reads.saturating_add(1);
-    }
-
-    /// That request has found no ACL.
-    pub fn end_empty_acl_read(&mut self) {
-        self.caching.acl_reads = self.caching.acl_reads.saturating_sub(1);
-    }
-
-    /// Whether the kernel may have cached an ACL. No attribute shows whether that ACL is current.
-    pub fn may_have_acl(&self) -> bool {
-        self.caching.acl_reads > 0
     }
 
     /// The kernel may cache the attributes until this time. Threads then read pages without a request.
@@ -95,6 +73,6 @@ impl KernelInode {
 
     /// Whether the kernel may still have older permissions than the newest ones.
     pub fn needs_recheck(&self) -> bool {
-        self.has_new_permissions && self.caching.steadiness != Steadiness::Steady
+        self.has_new_permissions && self.caching.steadiness == Steadiness::Unsteady
     }
 }

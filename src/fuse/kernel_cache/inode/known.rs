@@ -43,7 +43,7 @@ pub struct Size {
 pub struct Pages {
     /// No cached page is older. `None`: there are no pages.
     pub(super) version: Option<LogIndex>,
-    pub(super) were_read: bool,
+    pub(super) last_read: Option<Instant>,
     pub readers: Readers,
     /// Replies after which the kernel clears a range of the cached pages, whatever they contain by then.
     pub(super) clearing: Unprocessed,
@@ -60,6 +60,10 @@ pub struct Caching {
     /// It may cache them. This is the end of the lease under which it got them.
     pub granted: Option<Instant>,
     pub(super) steadiness: Steadiness,
+    /// As `sent`, but a change of the times alone does not count.
+    pub(super) steady_sent: Option<Instant>,
+    /// The kernel has asked for the attributes. Before, it may not have created the inode, and would miss a notification.
+    pub(super) is_created: bool,
     /// The requests for an ACL that have found one, or still may.
     pub(super) acl_reads: u32,
 }
@@ -67,11 +71,10 @@ pub struct Caching {
 /// Whether the kernel certainly has the newest [`Accepted`] attributes, whichever replies it discards.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) enum Steadiness {
-    /// All replies agree, but the kernel may not have created the inode yet, and would then miss a notification.
     #[default]
-    New,
     Steady,
-    /// Until the attributes have settled.
+    /// Only the size may be too small.
+    Grown,
     Unsteady,
 }
 
@@ -141,27 +144,9 @@ impl KernelInode {
     pub fn learn(&mut self, found: &Attributes) {
         // A queued change has its time, but no index yet.
         if (found.ctime, found.change) >= (self.newest.ctime, self.newest.change) && *found != self.newest {
-            self.expect_newest(Accepted::of(found));
+            self.note_difference(Accepted::of(&self.newest), Accepted::of(found));
             (self.newest, self.caching.sent, self.caching.is_settled) = (*found, None, false);
             self.replies.outdated = self.replies.all;
-        }
-    }
-
-    /// As [`KernelInode::learn`], for a write of this mount. The kernel itself raises its size to the end of the write.
-    pub fn learn_from_write(&mut self, written: Option<&Attributes>, end: u64) {
-        let before = Accepted::of(&self.newest);
-        let steadiness = self.caching.steadiness;
-        if let Some(written) = written {
-            self.learn(written);
-        }
-        self.caching.steadiness = steadiness;
-        self.expect_newest(Accepted { size: before.size.max(end), ..before });
-    }
-
-    /// The kernel gets these attributes, and the newest ones too. If they differ, the kernel may end up with either.
-    fn expect_newest(&mut self, attributes: Accepted) {
-        if attributes != Accepted::of(&self.newest) {
-            self.caching.steadiness = Steadiness::Unsteady;
         }
     }
 
@@ -180,7 +165,7 @@ impl KernelInode {
     pub(super) fn accept(&mut self, replied: &Attributes) {
         self.accepted = Accepted::of(replied);
         self.size.least = self.accepted.size;
-        self.expect_newest(self.accepted);
+        self.note_difference(self.accepted, Accepted::of(&self.newest));
     }
 }
 

@@ -7,6 +7,7 @@ mod name;
 mod pages;
 mod replies;
 mod size;
+mod steady;
 #[cfg(test)]
 mod tests;
 

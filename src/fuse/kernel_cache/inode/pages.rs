@@ -2,13 +2,13 @@
 
 use super::known::{KernelInode, Update};
 use super::replies::Caller;
-use crate::kernel_cache::times::CLEAR_TIME;
+use crate::kernel_cache::times::{CLEAR_TIME, LATE_TIME};
 use keelfs_fs::LogIndex;
 
 impl KernelInode {
     pub fn note_page_read(&mut self, caller: Caller) {
         self.pages.version.get_or_insert(self.newest.version);
-        self.pages.were_read = true;
+        self.pages.last_read = Some(self.now);
         self.pages.readers.note(caller.tid, self.now);
         if self.pages.clearing.until(caller).is_some() {
             self.note_lost_pages();
@@ -31,6 +31,11 @@ impl KernelInode {
 
     pub fn has_pages(&self) -> bool {
         self.pages.version.is_some()
+    }
+
+    /// Whether a thread may be using pages, also such that were just dropped.
+    pub(super) fn uses_pages(&self) -> bool {
+        self.has_pages() || self.pages.last_read.is_some_and(|read| self.now < read + LATE_TIME)
     }
 
     pub fn has_outdated_pages(&self) -> bool {

@@ -136,7 +136,7 @@ impl KernelInode {
         Accepted::of(&self.newest).size > self.size.least && self.awaits_unconditional(caller)
     }
 
-    fn awaits_unconditional(&self, caller: Caller) -> bool {
+    pub(super) fn awaits_unconditional(&self, caller: Caller) -> bool {
         self.replies
             .unconditional
             .until(caller)

@@ -12,7 +12,7 @@ pub enum Rule {
     GrantOnlyIfSettled,
     /// That time counts from a reply that nothing can have overtaken.
     SettleOnlyUndisturbed,
-    /// Attributes are steady only while mode, owner, links and size stay the same, except for the end of an own write.
+    /// Attributes are steady only while mode, owner, links and size stay the same, unless this mount changes them.
     SteadyOnlyIfSame,
     /// They are not steady if the inode has an ACL.
     SteadyOnlyWithoutAcl,
@@ -89,7 +89,7 @@ pub struct Setting {
     pub call: Call,
     /// A third thread on this mount writes to the file.
     pub has_writer: bool,
-    /// A write on this mount can change the value too.
+    /// A write or a `chown` on this mount can change the value too.
     pub has_own_changes: bool,
     /// A thread processes its reply in time, and before the next change completes.
     pub is_prompt: bool,
@@ -106,11 +106,12 @@ const SHRINKING: Setting = Setting { call: Call::SeekBack, ..GROWING };
 const OPEN_WITH_WRITER: Setting = Setting { call: Call::Open, ..GROWING_WITH_WRITER };
 const BY_ACL: Setting = Setting { call: Call::AccessByAcl, ..GROWING };
 const BY_HANDLE: Setting = Setting { call: Call::AccessByHandle, ..BY_PATH };
+const OWNED_HERE: Setting = Setting { has_own_changes: true, ..BY_HANDLE };
 const BY_PATH: Setting = Setting { call: Call::AccessByPath, is_prompt: true, ..GROWING };
 const BY_PATH_WITH_WRITER: Setting = Setting { has_writer: true, closes: Some(Gap::OvertakenPermissions), ..BY_PATH };
 
 /// What is promised. V13 names the rest: the checks of the kernel alone, if a thread is late or a writer is busy.
-pub const SETTINGS: [Setting; 10] = [
+pub const SETTINGS: [Setting; 11] = [
     GROWING,
     GROWING_WITH_WRITER,
     GROWING_HERE,
@@ -119,6 +120,7 @@ pub const SETTINGS: [Setting; 10] = [
     OPEN_WITH_WRITER,
     BY_ACL,
     BY_HANDLE,
+    OWNED_HERE,
     BY_PATH,
     BY_PATH_WITH_WRITER,
 ];

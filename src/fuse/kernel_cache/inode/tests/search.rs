@@ -54,8 +54,10 @@ fn fingerprint(world: &World) -> u64 {
     (world.cluster, copy, is_cached, page, held_page, acl, write_reply, unconditional_reply).hash(&mut hasher);
     (newest.change, accepted.permissions, accepted.size, has_new_permissions).hash(&mut hasher);
     (size.least, size.most, pages.version, caching.is_settled, caching.granted.is_some()).hash(&mut hasher);
-    (caching.steadiness, world.inode.may_have_acl(), pages.were_read).hash(&mut hasher);
-    caching.sent.map(|sent| *now >= sent + SETTLE_TIME).hash(&mut hasher);
+    (caching.steadiness, caching.is_created, world.inode.may_have_acl(), world.inode.uses_pages()).hash(&mut hasher);
+    for sent in [caching.sent, caching.steady_sent] {
+        sent.map(|sent| *now >= sent + SETTLE_TIME).hash(&mut hasher);
+    }
     (replies.protected.until > Some(*now + PROCESS_TIME)).hash(&mut hasher);
     let records = [replies.all, replies.outdated, replies.invalidating, replies.revoking, replies.protected];
     for record in records {

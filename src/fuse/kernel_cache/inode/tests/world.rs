@@ -3,9 +3,10 @@
 
 use super::kernel::{Kernel, Refresh, Stage, Thread};
 use super::rules::{Call, Gap, Rule, Setting};
+use crate::kernel_cache::inode::known::Steadiness;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
-use keelfs_fs::{Attributes, LogIndex};
+use keelfs_fs::{AttributeChanges, Attributes, LogIndex};
 use std::time::Instant;
 
 const VALUE_MAX: u8 = 3;
@@ -99,6 +100,7 @@ impl World {
         let World { setting, cluster, kernel, .. } = self;
         let grows = setting.call == Call::SeekEnd && !setting.has_own_changes;
         let is_writing = kernel.write_reply.is_some();
+        let is_changing = is_writing || kernel.unconditional_reply.is_some();
         // `SEEK_END` waits for the lock of the inode, which an append holds.
         let is_locked = kernel.write_reply.is_some_and(|end| end > 0);
         // The time of a grant ends well before the lease.
@@ -115,7 +117,7 @@ impl World {
             (Step::ReaderFindsPage, kernel.page.is_some() && kernel.held_page.is_none()),
             (Step::ReaderLooksAtSize, kernel.held_page.is_some()),
             (Step::MountRepliesToWrite, setting.has_writer && !is_writing),
-            (Step::MountAppliesOwnChange, setting.has_own_changes && !is_writing && cluster.value < VALUE_MAX),
+            (Step::MountAppliesOwnChange, setting.has_own_changes && !is_changing && self.may_value_change()),
             (Step::WriterProcessesReply, is_writing),
             (Step::MountRepliesToSetattr, grows && !setting.has_writer && kernel.unconditional_reply.is_none()),
             (Step::SetattrProcessesReply, kernel.unconditional_reply.is_some()),
@@ -141,8 +143,12 @@ impl World {
 
     fn may_change_complete(&self) -> bool {
         let awaits_mount = self.cluster.has_lease && !self.cluster.is_announced;
-        let awaits_thread = self.setting.is_prompt && self.kernel.has_replies();
-        self.cluster.value < VALUE_MAX && !awaits_mount && !awaits_thread
+        !awaits_mount && self.may_value_change()
+    }
+
+    fn may_value_change(&self) -> bool {
+        let has_replies = self.kernel.has_replies() || self.kernel.unconditional_reply.is_some();
+        self.cluster.value < VALUE_MAX && !(self.setting.is_prompt && has_replies)
     }
 
     /// Assumption: replies to changes and to prompt threads are processed within a moment.
@@ -181,7 +187,7 @@ impl World {
             Step::ReaderFindsPage => self.kernel.held_page = self.kernel.page,
             Step::ReaderLooksAtSize => self.kernel.held_page = None,
             Step::MountRepliesToWrite => self.reply_to_write()?,
-            Step::MountAppliesOwnChange => self.apply_own_change(),
+            Step::MountAppliesOwnChange => self.apply_own_change()?,
             Step::WriterProcessesReply => {
                 let end = self.kernel.write_reply.take().expect("a reply");
                 self.kernel.update(self.kernel.copy.max(end), false);
@@ -289,25 +295,27 @@ impl World {
 
     fn learn(&mut self) -> Attributes {
         let found = attributes(self.setting.call, self.cluster.value);
-        let steadiness = self.inode.caching.steadiness;
         self.inode.learn(&found);
-        if !self.has(Rule::SteadyOnlyIfSame) {
-            self.inode.caching.steadiness = steadiness;
-        }
         found
     }
 
-    /// As `Call::write`. The kernel takes an append to begin at the size in its copy.
-    fn apply_own_change(&mut self) {
-        if self.has(Rule::NotifyBeforeOwnChange) && self.inode.revoke_grant().is_some() {
+    /// As `Call::write` or `Call::change_attributes`. The kernel takes an append to begin at the size in its copy.
+    fn apply_own_change(&mut self) -> Result<(), MustWait> {
+        if self.has(Rule::NotifyBeforeOwnChange) && self.inode.revoke_grant().is_some() && self.cluster.has_lease {
             self.kernel.invalidate();
         }
         self.cluster.value += 1;
-        let end = if self.setting.call == Call::SeekEnd { self.kernel.copy + 1 } else { 0 };
         let written = attributes(self.setting.call, self.cluster.value);
-        self.inode.learn_from_write(Some(&written), end.into());
+        if self.setting.call == Call::AccessByHandle {
+            self.inode.learn_from_setattr(&written, &AttributeChanges { uid: Some(written.uid), ..Default::default() });
+            return self.reply_to_setattr();
+        }
+        let end = if self.setting.call == Call::SeekEnd { self.kernel.copy + 1 } else { 0 };
+        self.inode.learn(&written);
+        self.inode.note_write_end(end.into());
         self.inode.note_change(end.into(), self.new_caller(WRITER_TID));
         self.kernel.write_reply = Some(end);
+        Ok(())
     }
 
     fn wait_until(&self, time: Option<Instant>) -> Result<(), MustWait> {
@@ -366,8 +374,11 @@ impl World {
         let drops_acls = !self.kernel.threads[thread].is_lookup;
         let replied = attributes(self.setting.call, value);
         let is_settled = self.inode.settle(&replied, drops_acls, self.caller(thread));
+        if !self.has(Rule::SteadyOnlyIfSame) {
+            self.inode.caching.steadiness = Steadiness::Steady;
+        }
         let lacks_acl = !has_acl(self.setting.call, value) || !self.has(Rule::SteadyOnlyWithoutAcl);
-        let is_steady = lacks_acl && self.inode.is_steady(&replied);
+        let is_steady = lacks_acl && self.inode.is_steady(&replied, self.caller(thread));
         let is_leased = self.cluster.has_lease && !self.cluster.is_announced && value == self.cluster.value;
         let may_cache = is_leased && (is_settled || is_steady || !self.has(Rule::GrantOnlyIfSettled));
         if may_cache {
