@@ -6,7 +6,7 @@
 //! | [`sequences`] | a local directory gets the same [changes](change) and [observations](observe), and is the oracle |
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
 //! | [`moves`] | directories move between parents on two mounts, while a third program keeps the kernel's locks busy |
-//! | [`paths`] | a directory changes while the kernel caches its name, and the processors are overloaded |
+//! | [`paths`] | a name changes while the kernel caches it, and the processors are overloaded |
 //! | `src/fuse/kernel_cache/inode/tests` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
 //! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.

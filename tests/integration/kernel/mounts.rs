@@ -1,6 +1,6 @@
 //! A cluster with one mount that makes changes, and one mount of each kind that observes them.
 
-use crate::common::{Cluster, process::Finished};
+use crate::common::{Cluster, keelfs, process::Finished};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 pub const TOP: &str = "top";
 
 pub struct Mounts {
-    pub cluster: Cluster,
+    /// First, so that they end before the cluster.
     pub observers: Vec<Observer>,
+    pub cluster: Cluster,
 }
 
 pub struct Observer {
@@ -29,29 +30,34 @@ impl Mounts {
         fs::create_dir(mounts.other()).expect("a directory");
         fs::create_dir(mounts.oracle()).expect("a directory");
         let keys = mounts.cluster.directory().join("keys");
-        let (client, limited, top) = (keys.join("client"), keys.join("limited"), format!("/{TOP}"));
+        let (limited, top) = (keys.join("limited"), format!("/{TOP}"));
         mounts
             .cluster
             .keelfs(&["keys", "client", text(&keys.join("authority")), text(&limited), "--path", &top])
             .expect_success();
-        mounts.mount("default", 2, "/", &client, "rw");
-        mounts.mount("pages", 3, "/", &client, "pages");
-        mounts.mount("subdirectory", 1, &top, &client, "rw");
-        mounts.mount("notify", 3, "/", &client, "notify");
-        mounts.mount("limited", 2, "/", &limited, "rw");
+        let kinds = ["default", "pages", "subdirectory", "notify", "limited"];
+        mounts.observers = kinds.map(|kind| mounts.mount(kind, kind)).into();
         mounts
     }
 
-    fn mount(&mut self, kind: &'static str, node: u64, path: &str, keys: &Path, options: &str) {
-        let (point, log) = (self.cluster.outside(kind), self.cluster.outside(&format!("{kind}.log")));
+    /// A new mount of this kind.
+    pub fn mount(&self, kind: &'static str, name: &str) -> Observer {
+        let (node, path, key, options) = match kind {
+            "pages" | "notify" => (3, "", "client", kind),
+            "subdirectory" => (1, TOP, "client", "rw"),
+            "limited" => (2, "", "limited", "rw"),
+            _ => (2, "", "client", "rw"),
+        };
+        let keys = &self.cluster.directory().join("keys").join(key);
+        let (point, log) = (self.cluster.outside(name), self.cluster.outside(&format!("{name}.log")));
         fs::create_dir(&point).expect("a directory to mount at");
-        let export = format!("{}:{path}", self.cluster.address(node));
+        let export = format!("{}:/{path}", self.cluster.address(node));
         let options = &format!("{options},{}", crate::common::mount_options().unwrap_or_default());
         let words =
             ["mount", &export, text(&point), "--tls", text(keys), "-o", options, "--background", "--log", text(&log)];
         self.cluster.keelfs(&words).expect_success();
         let top = Some(point.join(TOP)).filter(|top| top.exists()).unwrap_or(point.clone());
-        self.observers.push(Observer { kind, point, top });
+        Observer { kind, point, top }
     }
 
     /// Where the mount that only makes changes shows [`TOP`].
@@ -70,11 +76,9 @@ impl Mounts {
     }
 }
 
-impl Drop for Mounts {
+impl Drop for Observer {
     fn drop(&mut self) {
-        for observer in &self.observers {
-            self.cluster.keelfs(&["umount", "--lazy", text(&observer.point)]);
-        }
+        let _ = keelfs().args(["umount", "--lazy", text(&self.point)]).output();
     }
 }
 

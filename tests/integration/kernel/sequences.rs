@@ -9,6 +9,7 @@ use super::findings::Findings;
 use super::mounts::{Mounts, Observer, TOP};
 use super::observe::{Seen, View, WAYS, Way};
 use crate::common::random::{Choose, Rng};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, utimensat};
 use rustix::io::Errno;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,14 +20,17 @@ use std::time::Duration;
 const ROUNDS: usize = 3;
 /// Longer than attributes must stay the same before the kernel may cache them.
 pub const SETTLE_TIME: Duration = Duration::from_millis(300);
-/// Longer than a mount keeps a lease that it does not use.
+/// Longer than a mount keeps a lease that it does not use, if it hears of so many changes meanwhile.
 const IDLE_TIME: Duration = Duration::from_secs(12);
+const IDLE_CHANGES: u32 = 120;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// The observer does not look before the change.
     Cold,
     Warm,
+    /// It has just changed the times of the file and the directory, and then looked. With `write-behind`, it holds both.
+    Changing,
     /// It has looked, and then done nothing until its lease has ended.
     Idle,
     /// Another program on its mount looks all the time.
@@ -69,7 +73,11 @@ pub fn run(mounts: &Mounts, seed: u64, count: u64, findings: &Findings) {
     for_each_mount(&mut all, |scenes| {
         scenes.iter_mut().for_each(Scene::prepare);
         scenes.iter_mut().for_each(Scene::look);
-        sleep(IDLE_TIME);
+        let noise = std::fs::File::create(mounts.other().join("noise")).expect("a file");
+        for _ in 0..IDLE_CHANGES {
+            noise.set_len(0).and_then(|()| noise.sync_all()).expect("a change");
+            sleep(IDLE_TIME / IDLE_CHANGES);
+        }
         let first: Vec<_> = scenes.iter_mut().map(|scene| scene.change(State::Idle)).collect();
         scenes.iter_mut().zip(first).for_each(|(scene, first)| scene.compare(State::Idle, first));
     });
@@ -149,8 +157,20 @@ impl<'a> Scene<'a> {
         ways.chain([Way::Sendfile]).for_each(|way| drop(self.view.observe(way)));
     }
 
+    fn change_times(&self) {
+        let [last_access, last_modification] = [UTIME_NOW, UTIME_OMIT].map(|tv_nsec| Timespec { tv_sec: 0, tv_nsec });
+        let times = Timestamps { last_access, last_modification };
+        for path in ["d", "d/f"].repeat(5) {
+            // An earlier change may have removed it.
+            let _ = utimensat(CWD, self.view.scene.join(path), &times, AtFlags::SYMLINK_NOFOLLOW);
+        }
+    }
+
     fn round(&mut self) {
-        let state = *self.rng.pick(&[State::Cold, State::Warm, State::Warm, State::Busy]);
+        let state = *self.rng.pick(&[State::Cold, State::Warm, State::Warm, State::Changing, State::Busy]);
+        if state == State::Changing {
+            self.change_times();
+        }
         if state != State::Cold {
             self.look();
         }
