@@ -19,7 +19,7 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::syntax::{self, Part, StagedCas, Virtual};
-use keelfs_fs::{AclKind, Command, Ino, Refusal, Reply, Transaction};
+use keelfs_fs::{AclKind, Command, FileKind, Ino, LogIndex, Refusal, Reply, Transaction};
 use keelfs_proxy::{InUse, Sender, ask};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -86,8 +86,20 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
+            Command::Replace { ino, expected, .. } => {
+                self.check_not_overtaken(ino, expected).await?;
+                self.submit_with(command, body).await.map(drop)
+            }
             command => self.submit_with(command, body).await.map(drop),
         }
+    }
+
+    /// A swap that has already lost needs no upload and no entry in the log. A lower version proves nothing, because a
+    /// queued change has no version yet.
+    async fn check_not_overtaken(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
+        let found = self.ask_for_change(ask::attributes(ino)).await?;
+        let is_named_file = found.kind == FileKind::File && found.nlink > 0;
+        if is_named_file && found.version > expected { Err(Errno::EBUSY) } else { Ok(()) }
     }
 
     fn content_key(&self, ino: Ino, id: &[u8]) -> ContentKey {
@@ -98,10 +110,7 @@ impl Call {
     async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
         let StagedCas { id, length, expected, expiry } = cas;
         let content = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
-        // This saves the upload of a content that is already outdated.
-        if self.ask_for_change(ask::attributes(ino)).await?.version != expected {
-            return Err(Errno::EBUSY);
-        }
+        self.check_not_overtaken(ino, expected).await?;
         if content.len() <= BODY_BYTES_MAX {
             let replace = Command::Replace { ino, expected, expiry, length: content.len() as u32 };
             return self.submit_with(replace, content).await.map(drop);

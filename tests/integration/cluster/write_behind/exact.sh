@@ -26,6 +26,17 @@ version=$(attribute version mnt1/d/a)
 is "$version" attribute version other/d/a
 queue_writes mnt1/d/a
 refused version keelfs cas /d/a "$version" /dev/null
+setfattr -n keelfs.stage -v $'id 0\nnew' mnt1/d/a
+queue_writes mnt1/d/a
+setfattr -n keelfs.cas-staged -v "id 3 $(attribute version mnt1/d/a)" mnt1/d/a
+is new cat other/d/a
+
+# A swap that has already lost costs no entry.
+index=$(log_index)
+for _ in {1..20}; do
+    refused busy setfattr -n keelfs.cas -v "$version"$'\nlate' other/d/a
+done
+entries_since "$index" -lt 20
 
 # A lock excludes the other mount until it is released.
 queue_writes mnt1/d/b
