@@ -34,6 +34,8 @@ PARTS: dict[str, Callable[[Options], None]] = {
     "witness": witness.measure,
 }
 JOBS: dict[str, Collection[str]] = {"programs": programs.JOBS, "services": services.JOBS}
+# These columns take long, and docs/performance.md does not have them.
+PLACES_ON_REQUEST = {"programs": ("slow-write-behind", "slow-moosefs"), "services": ("default", "glusterfs")}
 
 
 def choose(kind: str, names: str, known: Collection[str]) -> list[str]:
@@ -54,13 +56,17 @@ def parse_options() -> Options:
     arguments = parser.parse_args()
     chosen_jobs = choose("job", arguments.jobs, [*programs.JOBS, *services.JOBS])
     known_places = places.known(arguments.program, arguments.against)
+    chosen_places = choose("place", arguments.places, known_places)
+    if not arguments.places:
+        left_out = PLACES_ON_REQUEST.get(arguments.part, ())
+        chosen_places = [name for name in chosen_places if name.removeprefix("against-") not in left_out]
     return Options(
         part=arguments.part,
         program=arguments.program,
         against=arguments.against,
         runs=arguments.runs,
         jobs={part: [name for name in names if name in chosen_jobs] for part, names in JOBS.items()},
-        places=[known_places[name] for name in choose("place", arguments.places, known_places)],
+        places=[known_places[name] for name in chosen_places],
         unpacked=Path(arguments.unpacked),
     )
 
