@@ -109,7 +109,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The nodes of {{ $labels.job }} accept different keys, or one has refused its new ones"
+          summary: "The nodes of {{ $labels.job }} accept different certificates, or one has refused its new one"
 
       - alert: KeelfsKeysExpire
         expr: |
@@ -119,7 +119,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Keys of {{ $labels.job }} expire within 60 days"
+          summary: "Certificates of {{ $labels.job }} expire within 60 days"
 
       - alert: KeelfsQuotaFillsUp
         expr: max by (job) (keelfs_quota_fullest_ratio) > 0.9

@@ -204,7 +204,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs}
-            exp_annotations: {summary: "The nodes of keelfs accept different keys, or one has refused its new ones"}
+            exp_annotations: {summary: "The nodes of keelfs accept different certificates, or one has refused its new one"}
       - {alertname: KeelfsKeysDiffer, eval_time: 40m}
       - {alertname: KeelfsQuotaFillsUp, eval_time: 10m}
       - alertname: KeelfsQuotaFillsUp
@@ -226,7 +226,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs}
-            exp_annotations: {summary: Keys of keelfs expire within 60 days}
+            exp_annotations: {summary: Certificates of keelfs expire within 60 days}
 
   - name: a schedule of snapshots fails
     interval: 1m

@@ -43,7 +43,7 @@ impl Ids {
     }
 
     fn entry(&mut self, line: &str) -> Result<[u8; 8]> {
-        let invalid = || format!("its access list has the invalid entry {line:?}");
+        let invalid = || format!("its ACL has the invalid entry {line:?}");
         let parts: Vec<&str> = line.split(':').collect();
         let (field, who, letters) = match parts[..] {
             [field, letters] => (field, "", letters),
@@ -72,7 +72,7 @@ impl Ids {
             Command::new("getent").args(["--", if field == "user" { "passwd" } else { "group" }, name]).output();
         let id = found.ok().and_then(|found| number(found.stdout.split(|byte| *byte == b':').nth(2)?)?.try_into().ok());
         let id = id.ok_or_else(|| {
-            format!("its access list names the {field} {name:?}, which this machine does not know; restore it on a machine that does")
+            format!("its ACL names the {field} {name:?}, which this machine does not know; restore it on a machine that does")
         })?;
         self.0.insert((field, name.to_owned()), id);
         Ok(id)

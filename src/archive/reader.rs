@@ -18,7 +18,8 @@ type Result<T, E = ReadError> = std::result::Result<T, E>;
 
 const UNENDED: &str = "it has no end mark, so it may be truncated";
 const REPACK: &str = "if tar extracts it to a DIR, use `tar -c -C DIR . | keelfs restore - PATH`";
-const TRAILING: &str = "more data follows its end; restore one archive at a time, and name increments with --then";
+const TRAILING: &str =
+    "more data follows its end; restore one archive at a time, and name incremental backups with --then";
 
 /// The largest extended header, in bytes …
 const RECORDS_BYTES_MAX: u64 = 16 << 20;
@@ -156,7 +157,9 @@ impl Reader {
                 stored -= in_data;
                 let mut names = headers.value("GNU.dumpdir").unwrap_or(&listing).split(|byte| *byte == 0);
                 if names.any(|name| name.starts_with(b"N")) {
-                    return Err("it lists files that the archive lacks, and these would be deleted; extract increments of GNU tar with tar".into());
+                    return Err("it lists files that the archive lacks, and these would be deleted; \
+                                extract GNU tar's incremental backups with tar"
+                        .into());
                 }
             }
             self.skip(stored)?;

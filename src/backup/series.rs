@@ -134,8 +134,10 @@ pub fn misplaced(last: Option<Option<&Start>>, next: Option<&Start>) -> Option<S
         (None, Some((_, since))) => Some(format!(
             "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
         )),
-        (Some(_), None) => Some("it is no increment, and --then needs a backup that was made with --since".into()),
-        (Some(None), _) => Some("it is an increment, and the archive before it is no backup".into()),
+        (Some(_), None) => {
+            Some("it is not an incremental backup, and --then needs one that was made with --since".into())
+        }
+        (Some(None), _) => Some("it is an incremental backup, and the archive before it is no backup".into()),
         (Some(Some(last)), Some((next, _))) if last.cluster != next.cluster || last.path != next.path => Some(format!(
             "it is a backup of {} in cluster {}, and the one before is of {} in cluster {}",
             next.path, next.cluster, last.path, last.cluster

@@ -44,7 +44,7 @@ fn choose(args: &RemoteArgs, local: Option<&Local>) -> ExitResult<Remote> {
         Some(nodes) => at(nodes),
         None if ClusterDir::exists(here) && args.tls.is_some() => Err(ExitError::usage(format!(
             "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
-                 has its own keys, or none"
+                 has its own certificates, or none"
         ))),
         None if ClusterDir::exists(here) => ClusterDir::load(here)?.remote(args.timeout),
         None => match local {

@@ -126,7 +126,7 @@ pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     let variable = || std::env::var_os(KEYS_VARIABLE).filter(|text| !text.is_empty()).map(PathBuf::from);
     let Some(dir) = named.map(Path::to_owned).or_else(variable) else { return Ok(None) };
     let absolute = std::path::absolute(&dir).map_err(|why| Error::other(plain(&why)));
-    absolute.map(Some).map_err(|error| error.during("use the keys in", &dir.display()))
+    absolute.map(Some).map_err(|error| error.during("use the certificate in", &dir.display()))
 }
 
 /// The keys in that [directory](keys_directory).

@@ -254,7 +254,7 @@ impl Client {
         let error = match answer {
             Ok(answer) => return Ok(answer),
             Err(failure @ Failure::Refused(Refusal::NotPermitted)) => {
-                Error::from(failure).and("use a key for the whole tree")
+                Error::from(failure).and("use a certificate for the whole tree")
             }
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };
@@ -273,7 +273,7 @@ impl Client {
         Err(match refusal {
             Refusal::NoSuchName => missing(if is_schedule { "schedule" } else { "list" }),
             Refusal::NameTaken => error.and("choose another one, or delete that snapshot"),
-            Refusal::NotPermitted => error.and("only root may do this, with a key that is not limited"),
+            Refusal::NotPermitted => error.and("only root may do this, with a certificate that is not scoped"),
             Refusal::NoSnapshot(Shortage::Count) if is_schedule => {
                 error.and(&format!("all schedules together may keep {SNAPSHOTS_MAX}: see `keelfs snapshot schedule`"))
             }

@@ -123,7 +123,7 @@ impl Adapter {
         self.supports_acls = config.capabilities().contains(ACCESS_LISTS);
         if !self.supports_acls {
             tracing::warn!(
-                "this kernel does not enforce access lists, so this mount ignores those that other mounts set: upgrade to \
+                "this kernel does not enforce ACLs, so this mount ignores those that other mounts set: upgrade to \
                  Linux 4.9 or later"
             );
         }

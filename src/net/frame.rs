@@ -39,7 +39,7 @@ const COPIED_BYTES_MAX: usize = 16 << 10;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// Reported as an error of the kind `Unsupported`.
-const SPEAKS_TLS: &str = "the other end speaks TLS, but this one has no keys: give it keys (--tls DIR)";
+const SPEAKS_TLS: &str = "the other end speaks TLS, but this one has no certificate: give it one (--tls DIR)";
 const SPEAKS_CS733: &str = "this is a port of the cs733 protocol: use the address of the node itself";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -83,9 +83,9 @@ pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Mes
 async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<Entry>, String> {
     match request {
         Request::Get { scope: Scope::All, .. } | Request::Add(_) if caller.limit.is_some() => {
-            Err("a limited key cannot manage the keys of the cluster".into())
+            Err("a scoped certificate cannot manage the certificates of the cluster".into())
         }
-        Request::Add(Entry::Use { .. }) => Err("only a node records the use of a key".into()),
+        Request::Add(Entry::Use { .. }) => Err("only a node records the use of a certificate".into()),
         Request::Add(entry) => {
             keys.learn(entry).map_err(|why| why.to_string())?;
             keys.save_ledger().await.map_err(|why| why.to_string())?;

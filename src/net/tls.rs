@@ -20,7 +20,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// Sent to a caller without TLS.
-const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller keys of this cluster (--tls DIR), or use sudo on a machine of the cluster";
+const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller a certificate of this cluster (--tls DIR), \
+    or use sudo on a machine of the cluster";
 /// Sent to a caller whose certificate names no role.
 const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client's: see `keelfs keys --help`";
 
@@ -30,7 +31,7 @@ pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(
     let stream = TlsConnector::from(keys.client_config()).connect(name, join(read, write)).await.map_err(described)?;
     match keys.peer(stream.get_ref().1.peer_certificates()) {
         Some(peer) if !peer.is_revoked() => Ok((halves(stream), peer)),
-        _ => Err(refused("the key of this node was revoked".into())),
+        _ => Err(refused("the certificate of this node was revoked".into())),
     }
 }
 

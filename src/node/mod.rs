@@ -64,8 +64,8 @@ pub const VERSION: &str = env!("KEELFS_VERSION");
 /// Enough for 5,000 clients, which is half of the most. With a lower limit, a node warns.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
 /// For a node with keys that also serves the cs733 protocol.
-pub const CS733_WARNING: &str = "the cs733 protocol checks neither keys nor permissions: whoever reaches its port, such as any user of \
-                                 this machine, can read and change all files in the top directory";
+pub const CS733_WARNING: &str = "the cs733 protocol checks neither certificates nor permissions: whoever reaches its port, such as \
+                                 any user of this machine, can read and change all files in the top directory";
 /// The time limit of each step of a shutdown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -394,7 +394,10 @@ fn listen_address(directory: &DataDirectory, options: &NodeOptions) -> Result<So
         )))
     };
     if open(&address) && options.keys.is_none() {
-        return refused(address, "give the node keys with --tls (see `keelfs keys --help`), use a loopback address");
+        return refused(
+            address,
+            "give the node a certificate with --tls (see `keelfs keys --help`), use a loopback address",
+        );
     }
     match options.cs733_listen.filter(open) {
         Some(cs733) => refused(cs733, "the cs733 protocol has no encryption: use a loopback address"),
@@ -407,7 +410,7 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     match keys.map(Keys::role) {
         None | Some(Role::Node) => Ok(()),
         Some(Role::Client) => Err(ExitError::setup(
-            "cannot serve with the keys of a client: make keys for this node (see `keelfs keys node --help`), and name their \
+            "cannot serve with a client certificate: create one for this node (see `keelfs keys node --help`), and name its \
              directory with --tls",
         )),
     }

@@ -24,7 +24,7 @@ pub enum Failure {
     #[error("keelfs has stopped: {0}")]
     Stopped(String),
     /// The cluster works, but a client that writes behind has not returned an inode. A command will not be executed.
-    #[error("a mount that writes behind has borrowed it, and has not returned it in time: nothing was changed")]
+    #[error("it is delegated to a mount with write-behind, which has not returned it in time: nothing was changed")]
     Borrowed,
     /// This client writes behind, and the call has waited for its queue. A command will not be executed. No node sends
     /// this failure.
@@ -54,13 +54,13 @@ pub enum TryError {
     #[error("a node of an earlier release does not know this request")]
     Unsupported,
     /// The key of this client does not allow the request.
-    #[error("the key of this client does not allow this")]
+    #[error("the certificate of this client does not allow this")]
     Denied,
     /// The node has stopped or is stopping.
     #[error("the node has stopped: {why}")]
     Stopped { why: String },
     /// Not done: a client that writes behind has not returned an inode yet. Every other node would wait for it too.
-    #[error("a mount that writes behind has borrowed the file")]
+    #[error("the file is delegated to a mount with write-behind")]
     Borrowed,
     /// Not done, although the cluster may have a majority. Another node may answer.
     #[error(transparent)]

@@ -146,12 +146,12 @@ impl Scope<'_> {
             {
                 return Ok(server.answer(None, request, body).await);
             }
-            Request::ChangeMembers(_) => {
-                respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>("the key of this client does not allow it".into())))
-            }
+            Request::ChangeMembers(_) => respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>(
+                "the certificate of this client does not allow it".into(),
+            ))),
             // The client then keeps no answers, as with nodes of earlier releases.
             Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
-                return Err("clients with a limited key keep no answers");
+                return Err("clients with a scoped certificate keep no answers");
             }
             Request::GetHash(_)
             | Request::GetMetrics(_)

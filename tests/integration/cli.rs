@@ -216,7 +216,7 @@ fn keys_are_private_and_named_by_their_directory() {
     let init = ["init", "--data", "d1", "--cluster", cluster, "--node", "1", "--member", &member];
     assert!(keelfs(dir.path(), &init).status.success());
     let serve = |keys: &str| keelfs(dir.path(), &["serve", "--data", "d1", "--tls", keys]);
-    refused(&serve("laptop"), 78, &["keys of a client", "keelfs keys node"]);
+    refused(&serve("laptop"), 78, &["a client certificate", "keelfs keys node"]);
     refused(&serve("nowhere"), 78, &["cannot read nowhere/ca.pem"]);
     for key in ["n1/key.pem", "laptop/key.pem", "authority/ca-key.pem"] {
         std::fs::set_permissions(dir.path().join(key), std::fs::Permissions::from_mode(0o644)).unwrap();

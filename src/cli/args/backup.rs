@@ -60,7 +60,7 @@ pub struct RestoreArgs {
     pub archive: PathBuf,
     /// The directory that becomes the top of the archive. It is created if it does not exist [default: /]
     pub path: Option<TreePath>,
-    /// Apply this increment (`backup --since`) afterwards; repeat it for each further one, in order
+    /// Apply this incremental backup (`backup --since`) afterwards; repeat it for each further one, in order
     #[arg(long, value_name = "FILE")]
     pub then: Vec<PathBuf>,
     /// Restore only this directory of the archive, given as a path from the top of the archive

@@ -63,7 +63,7 @@ pub struct StartArgs {
     /// Node N serves metrics for Prometheus on P+N [default: no metrics]
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_528))]
     pub metrics_base_port: Option<u16>,
-    /// Create keys for the nodes and mounts of this cluster, and encrypt all their connections
+    /// Create certificates for the nodes and mounts of this cluster, and encrypt all their connections
     #[arg(long)]
     pub tls: bool,
     /// How long to wait until the cluster is ready

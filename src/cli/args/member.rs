@@ -79,7 +79,7 @@ pub struct LeaveArgs {
     /// How long to wait for the cluster
     #[arg(long, default_value = "30s", value_parser = crate::cli::args::values::duration)]
     pub timeout: Duration,
-    /// Directory of a client's keys, created by `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]
+    /// A client's certificate directory, from `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
 }
@@ -172,7 +172,7 @@ pub struct RecoverArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
-    /// Directory of a client's keys, or of this node's, to ask the other nodes [default: those of the settings] [env:
+    /// Certificate directory of a client or this node, to ask the other nodes [default: that of the settings] [env:
     /// KEELFS_TLS]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,

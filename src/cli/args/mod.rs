@@ -70,17 +70,17 @@ pub struct CommandLine {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Subcommand {
-    /// Make this machine the first node of a cluster, or let it join one: keys, data, service and mount
+    /// Make this machine the first node of a cluster, or let it join one: certificate, data, service and mount
     #[command(
-        after_help = "Run it as root. Repeating it is harmless: it never replaces data, keys or changed settings by itself.\n\n\
+        after_help = "Run it as root. Repeating it is harmless: it never replaces data, certificates or changed settings unasked.\n\n\
         Example:\n  ssh keel1 keelfs setup\n  ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation -\n\n\
-        The second command also brings a reinstalled machine back. New keys for a machine:\n  \
+        The second command also brings a reinstalled machine back. A new certificate for a machine:\n  \
         ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation - --new-keys"
     )]
     Setup(SetupArgs),
-    /// Print an invitation for one more machine; list and revoke invited keys
+    /// Print an invitation for one more machine; list and revoke certificates
     #[command(
-        after_help = "An invitation contains the addresses of the nodes and the keys of one machine. Keep it secret.\n\n\
+        after_help = "An invitation contains the addresses of the nodes and one machine's certificate and private key. Keep it secret.\n\n\
         Examples:\n  keelfs invite keel2 | ssh keel2 keelfs setup --invitation -\n  \
         keelfs invite pi --witness | ssh pi keelfs setup --invitation -\n  \
         keelfs invite web --client --path /www --read-only | ssh web keelfs setup --invitation -\n  keelfs invite --revoke web"
@@ -108,7 +108,7 @@ pub enum Subcommand {
         keelfs serve --data /var/lib/keelfs --tls /etc/keelfs/node-6"
     )]
     Join(JoinArgs),
-    /// Remove this machine's node from its cluster; its process ends by itself
+    /// Remove this machine's node from its cluster; its process exits automatically
     #[command(
         after_help = "Refused if the remaining voters would not include a majority that responds and can store changes.\n\n\
         Example:\n  keelfs leave --data /var/lib/keelfs"
@@ -141,7 +141,7 @@ pub enum Subcommand {
         #[arg(long)]
         force: bool,
     },
-    /// Create keys, which authenticate nodes and clients and encrypt their connections
+    /// Create TLS certificates, which authenticate nodes and clients and encrypt their connections
     #[command(subcommand)]
     Keys(KeysCommand),
     /// Show the state of each node; the exit code reports whether the cluster works (health probe)
@@ -338,7 +338,7 @@ pub enum Subcommand {
         after_help = "Example:\n  keelfs history /app/config.toml\n  keelfs read /app/config.toml --snapshot before-upgrade"
     )]
     History(PathArgs),
-    /// Have this machine's node and mounts read their keys again; fails if they cannot use them
+    /// Have this machine's node and mounts reload their certificates; fails if they cannot use them
     #[command(after_help = "Example:\n  keelfs reload")]
     Reload(ReloadArgs),
     /// Boot, mount again and shut down; only the units of the package run this

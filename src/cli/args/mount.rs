@@ -19,7 +19,7 @@ pub struct MountArgs {
     /// and the general options of fstab
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Directory of a client's keys, created by `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]
+    /// A client's certificate directory, from `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
     /// Device name of the mount, the first column of df [default: the addresses, followed by ":/"]

@@ -30,10 +30,10 @@ pub enum NightlyCommand {
 pub struct NightlyArgs {
     /// Where the archives go, such as a directory on a mount of another machine. It must exist
     pub directory: PathBuf,
-    /// How many intact full backups stay, each with its increments
+    /// How many intact full backups stay, each with its incremental backups
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=10_000))]
     pub keep: u32,
-    /// How many increments follow a full backup
+    /// How many incremental backups follow a full backup
     #[arg(long, value_name = "COUNT", default_value_t = 6, value_parser = value_parser!(u32).range(..=500))]
     pub increments: u32,
     /// The time between two backups, if you have changed it with `systemctl edit keelfs-nightly.timer`

@@ -14,7 +14,7 @@ pub struct RemoteArgs {
     /// Instead of --node: the directory of a cluster on this machine [default: ./cluster]
     #[arg(long, conflicts_with = "node")]
     pub dir: Option<PathBuf>,
-    /// Directory of a client's keys, created by `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]. Not
+    /// A client's certificate directory, from `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]. Not
     /// needed for a cluster on this machine
     #[arg(long, value_name = "DIR", conflicts_with = "dir")]
     pub tls: Option<PathBuf>,

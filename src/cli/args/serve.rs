@@ -14,8 +14,8 @@ pub struct LocalArgs {
     /// /var/lib/keelfs]
     #[arg(long)]
     pub data: Option<PathBuf>,
-    /// The node's settings, which name its data directory, keys and address [default: /etc/keelfs/keelfs.toml, if it
-    /// exists]
+    /// The node's settings, which name its data directory, certificate and address [default: /etc/keelfs/keelfs.toml,
+    /// if it exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -60,8 +60,8 @@ pub struct ServeArgs {
     /// Listen here and not at the node's own address in --member; if that is a name, the default is 0.0.0.0
     #[arg(long, value_name = "HOST[:PORT]", value_parser = crate::cli::args::values::address)]
     pub listen: Option<std::net::SocketAddr>,
-    /// Directory of this node's keys, created by `keelfs keys node`: encrypt, and accept only nodes and clients with
-    /// keys
+    /// This node's certificate directory, from `keelfs keys node`: encrypt, and accept only nodes and clients with
+    /// certificates
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
     /// Allow connections from other machines although they are not encrypted or authenticated. Needed without --tls,
@@ -74,8 +74,8 @@ pub struct ServeArgs {
     /// Mount options, comma-separated, as for `keelfs mount`
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Serve the cs733 text protocol here. It is never encrypted, and checks neither keys nor permissions: any user who
-    /// reaches the port can read and change all files in the top directory
+    /// Serve the cs733 text protocol here. It is never encrypted, and checks neither certificates nor permissions: any
+    /// user who reaches the port can read and change all files in the top directory
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::args::values::address_with_port)]
     pub cs733_listen: Option<std::net::SocketAddr>,
     /// Serve metrics for Prometheus here, at /metrics. Other machines need a password: see --metrics-password
@@ -88,7 +88,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = crate::limits::SCRUB_BYTES_PER_SECOND,
         value_parser = crate::cli::args::values::size)]
     pub scrub_rate: u64,
-    /// Whether this node, while it leads, rewrites files that many small writes have worn: on or off
+    /// Whether this node, while it leads, defragments files after many small writes: on or off
     #[arg(long, value_name = "MODE", default_value = "on", env = "KEELFS_REWRITE", value_parser = rewriting)]
     pub rewrite: Rewriting,
     /// Start a new session, detached from the terminal. `keelfs cluster` starts nodes this way

@@ -28,14 +28,14 @@ pub struct SetupArgs {
     /// Store the node's data here, such as on a disk of its own [default: /var/lib/keelfs]
     #[arg(long, value_name = "DIR")]
     pub data: Option<String>,
-    /// Take the place of this lost node. A reinstalled machine with the same address does so by itself
+    /// Take the place of this lost node. A reinstalled machine with the same address does so automatically
     #[arg(long, value_name = "NODE", requires = "invitation")]
     pub replace: Option<String>,
     /// Join as a new node, because this machine's node is damaged or removed, or its cluster was recovered. The old
     /// data moves into a subdirectory
     #[arg(long)]
     pub rejoin: bool,
-    /// Replace the keys of this machine with those of the invitation, while its node and mounts run
+    /// Replace the certificate of this machine with that of the invitation, while its node and mounts run
     #[arg(long, requires = "invitation")]
     pub new_keys: bool,
     /// Where the others reach this node: an address, or a name that they look up [default: the name of this machine]
@@ -48,7 +48,7 @@ pub struct SetupArgs {
 
 #[derive(Debug, Args)]
 pub struct InviteArgs {
-    /// The name under which the keys are listed and revoked, such as that of the machine [default: key-2, key-3, …]
+    /// The name for listing and revoking the certificate, such as that of the machine [default: key-2, key-3, …]
     #[arg(value_parser = key_name)]
     pub name: Option<String>,
     /// The machine gets only the mount, and stores no data
@@ -63,13 +63,13 @@ pub struct InviteArgs {
     /// The client cannot change anything
     #[arg(long, requires = "client")]
     pub read_only: bool,
-    /// List the invited keys instead
+    /// List the issued certificates instead
     #[arg(long, conflicts_with_all = ["name", "client", "revoke"])]
     pub list: bool,
-    /// Revoke keys for good instead: all that were invited under this name, and those of the node on this host
+    /// Revoke certificates permanently instead: all that were issued under this name, and that of the node on this host
     #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "client"])]
     pub revoke: Option<String>,
-    /// The authority's directory
+    /// The CA's directory
     #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
     pub authority: PathBuf,
     #[command(flatten)]

@@ -63,7 +63,7 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     if remote.whole_path(&TreePath::root()) != "/" {
         return Err(ExitError::failed(
-            "cannot compare the replicas: this key is limited to a directory; use another one",
+            "cannot compare the replicas: this certificate is scoped to a directory; use another one",
         ));
     }
     let reports = remote.reports(&remote.roster().await?).await;

@@ -24,7 +24,7 @@ pub async fn invite(args: InviteArgs, output: Output) -> ExitResult {
     }
     if !authority.exists() {
         return Err(ExitError::failed(format!(
-            "cannot find an authority in {}: run this as root on the first machine, or name your copy of its directory \
+            "cannot find a CA in {}: run this as root on the first machine, or name your copy of its directory \
              with --authority",
             args.authority.display()
         )));
@@ -51,7 +51,7 @@ async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs
         if has_old_nodes {
             format!("Not all nodes refuse {name} yet. {}", how_to_install(&list, count))
         } else {
-            format!("{name} is revoked. These nodes refuse its keys: {}", refusing.join(", "))
+            format!("{name} is revoked. These nodes refuse its certificate: {}", refusing.join(", "))
         }
     })
 }
@@ -77,14 +77,14 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
     let of_cluster = async { Registry::of_cluster(&find::cluster(remote)?, authority).await };
     let registry = match of_cluster.await {
         Err(why) if authority.exists() => {
-            warn(&format!("this shows only what this copy of the authority knows: {why}"));
+            warn(&format!("this shows only what this copy of the CA knows: {why}"));
             Registry::of_authority(authority).await?
         }
         registry => registry?,
     };
     for node in &registry.nodes {
         if let Err(why @ (GossipError::Failed(_) | GossipError::Unsupported)) = &node.contact {
-            warn(&format!("{} does not list keys: {why}", node.name));
+            warn(&format!("{} does not list certificates: {why}", node.name));
         }
     }
     let mut rows: Vec<KeyRow> = registry.ledger.invited().map(|key| KeyRow::of(&registry.ledger, key)).collect();

@@ -38,8 +38,8 @@ fn create(dir: &Path, output: Output) -> ExitResult {
     output.show(&json!({ "authority": dir.to_string_lossy() }), || {
         let dir = dir.display();
         format!(
-            "{dir} can create keys: `keelfs keys node {dir} DIR` for each node, `keelfs keys client {dir} DIR` for each client. \
-             Keep it secret: with {dir}/ca-key.pem anybody can create keys for this cluster"
+            "{dir} is a new CA: `keelfs keys node {dir} DIR` for each node, `keelfs keys client {dir} DIR` for each client. \
+             Keep it secret: with {dir}/ca-key.pem anybody can issue certificates for this cluster"
         )
     })
 }
@@ -60,7 +60,8 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
     };
     output.show(&json!({ "keys": dir.to_string_lossy(), "name": name, "role": role.to_string(), "days": days }), || {
         format!(
-            "{shown} contains the keys of a {role}, named {name} and valid for ten years. Copy it there over a secure connection, then: {then}"
+            "{shown} contains the certificate of a {role}, named {name} and valid for ten years. Copy it there over a \
+             secure connection, then: {then}"
         )
     })
 }
@@ -69,13 +70,15 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
 fn record_keys(authority: &Path, name: &str, dir: &Path) {
     let certificate = match record(authority, name, dir) {
         Ok(certificate) => certificate,
-        Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke them")),
+        Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke it")),
     };
     // Any other authority may belong to another cluster.
     if is_same(authority, Path::new(AUTHORITY))
         && let Err(why) = find::node_of_package().and_then(|local| block_on(announce(&local, name, &certificate)))
     {
-        warn(&format!("the nodes do not list these keys until you run `keelfs invite --list` on this machine: {why}"));
+        warn(&format!(
+            "the nodes do not list this certificate until you run `keelfs invite --list` on this machine: {why}"
+        ));
     }
 }
 

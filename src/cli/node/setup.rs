@@ -36,7 +36,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
         Some(node) => format!("node {node}"),
         None => "a client".into(),
     };
-    let keys = name.as_ref().map(|name| format!(", with the keys named {name}")).unwrap_or_default();
+    let keys = name.as_ref().map(|name| format!(", with the certificate named {name}")).unwrap_or_default();
     let mut lines = vec![format!("This machine is {role}{keys}.")];
     if let Some(start) = &start {
         lines.push(format!("No service of systemd starts it. Run, now and at each boot: {start}"));
@@ -48,7 +48,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
         let next = match voters {
             1 | 2 | 4 | 6 => {
-                "add a machine. On the one with the authority: keelfs invite | ssh HOST keelfs setup --invitation -"
+                "add a machine. On the one with the CA: keelfs invite | ssh HOST keelfs setup --invitation -"
             }
             _ if has_undo => "check the cluster: keelfs status",
             _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
@@ -59,7 +59,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     }
     if let Some(authority) = authority {
         lines.push(format!(
-            "The authority is in {authority}, for root alone. Whoever has it can create keys. Copy it to a safe place \
+            "The CA is in {authority}, for root alone. Whoever has it can issue certificates. Copy it to a safe place \
              (scp -rp). If you move it there, give `invite` its place with --authority."
         ));
     }

@@ -36,7 +36,7 @@ pub enum Defect {
     TooManyChanges,
     #[error("such a command cannot be queued")]
     Command,
-    #[error("inode {} is not borrowed", .0.0)]
+    #[error("inode {} is not delegated", .0.0)]
     NotHeld(Ino),
     #[error("its time is invalid, ahead of the leader's clock, or before the last change")]
     Time,

@@ -103,13 +103,13 @@ pub enum Refusal {
     #[error("not supported")]
     Unsupported,
     /// Never returned by apply. A node returns it to a client whose key is limited to reading.
-    #[error("the key of this client may only read")]
+    #[error("the certificate of this client may only read")]
     ReadOnly,
     /// A directory has a quota, and the command would exceed it. Since format 5.
     #[error("a quota would be exceeded")]
     QuotaExceeded,
     /// The request may be executed when it arrives again. No client gets this: its node waits. Since format 9.
-    #[error("a client that writes behind has borrowed the inode")]
+    #[error("the inode is delegated to a client with write-behind")]
     Delegated(Blocked),
     /// Since format 10.
     #[error("{0}")]

@@ -201,7 +201,7 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
         "locks are advisory and valid on all machines",
         "mand nolock local_lock no_remote_lock no_remote_flock no_remote_posix_lock",
     ),
-    ("access lists and extended attributes are always enabled", "noacl nouser_xattr"),
+    ("ACLs and extended attributes are always enabled", "noacl nouser_xattr"),
     (
         "owners and modes are the same on all mounts",
         "uid gid umask fmask dmask idmap grpid nogrpid bsdgroups sysvgroups",
@@ -227,7 +227,7 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
          no_splice_write no_splice_move use_ino readdir_ino nopath debug rsize wsize",
     ),
     (
-        "it is for another protocol; keelfs has tls= for keys, and ports follow the node names",
+        "it is for another protocol; keelfs has tls= for certificates, and ports follow the node names",
         "vers nfsvers minorversion proto tcp udp rdma port mountport mountproto mounthost mountvers namlen sec \
          xprtsec sharecache nosharecache resvport noresvport rdirplus nordirplus nconnect max_connect trunkdiscovery \
          notrunkdiscovery migration nomigration clientaddr addr mountaddr posix noposix reconnect delay_connect",

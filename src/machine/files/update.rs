@@ -144,7 +144,7 @@ impl Update {
             // A mount without a majority refuses changes with `EROFS` too.
             Some(libc::EROFS | libc::ETIMEDOUT) => (
                 Exit::Unavailable,
-                "the mount reaches no majority, or its key is read-only; see `keelfs status`".into(),
+                "the mount reaches no majority, or its certificate is read-only; see `keelfs status`".into(),
             ),
             Some(libc::EPERM) => (Exit::Failed, "it is not permitted, as with the mount option ro_attributes".into()),
             Some(libc::EOPNOTSUPP) => (

@@ -116,6 +116,6 @@ pub fn record(authority: &Path, name: &str, keys: &Path) -> ExitResult<PathBuf> 
         durable::sync_name(&directory)?;
         durable::sync_name(&all)
     };
-    write().context(|| format!("cannot record the keys in {}", authority.display()))?;
+    write().context(|| format!("cannot record the certificate in {}", authority.display()))?;
     Ok(file)
 }

@@ -45,7 +45,7 @@ impl Invitation {
         for name in FILES {
             let file = keys.join(name);
             if file.exists() {
-                let text = fs::read_to_string(file).context(|| "cannot read the new keys".into())?;
+                let text = fs::read_to_string(file).context(|| "cannot read the new certificate".into())?;
                 files.insert(name.into(), text);
             }
         }
@@ -92,7 +92,7 @@ impl Invitation {
     }
 
     pub fn write_keys(&self, directory: &Path) -> ExitResult {
-        let what = || format!("cannot write keys to {}", directory.display());
+        let what = || format!("cannot write the certificate to {}", directory.display());
         // Only the known names: an invitation must not choose the paths that root writes.
         for name in FILES {
             if let Some(text) = self.files.get(name) {

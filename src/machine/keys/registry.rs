@@ -69,7 +69,7 @@ impl Registry {
         let own = ledger_of(authority.0)?;
         if !own.shares_authority(&self.ledger) {
             return Err(ExitError::failed(format!(
-                "the cluster does not trust the authority in {}: name the right one with --authority, or introduce \
+                "the cluster does not trust the CA in {}: name the right one with --authority, or introduce \
                  this one (docs/keys.md)",
                 authority.0.display()
             )));
@@ -90,7 +90,7 @@ impl Registry {
         match self.ledger.add(invitation.clone()) {
             Ok(true) => self.tell(&invitation).await,
             Ok(false) => {}
-            Err(why) => warn(&format!("cannot record the keys named {name}: {why}")),
+            Err(why) => warn(&format!("cannot record the certificate named {name}: {why}")),
         }
     }
 

@@ -33,7 +33,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     };
     let (mut registry, unreached) = match of_cluster {
         Ok(registry) if registry.nodes.is_empty() => {
-            (registry, Some("no node was asked, because this command has no keys".into()))
+            (registry, Some("no node was asked, because this command has no certificate".into()))
         }
         Ok(registry) => (registry, None),
         // The authority may be kept on a machine that knows no cluster.
@@ -85,12 +85,12 @@ fn check(registry: &Registry, readiness: &Readiness, serials: &[Serial], own: Op
     let stops_reads = registry.is_majority(runs) && !registry.is_majority(stays);
     let stops_changes = readiness.has_majority() && !readiness.has_majority_without(is_revoked);
     if serials.is_empty() {
-        Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`".into())
+        Err("no certificate has this name; see `keelfs invite --list`, and for older nodes `keelfs member list`".into())
     } else if own.is_some_and(|own| serials.contains(&own)) {
-        Err("this command uses those keys. Replace them first: see --new-keys in `keelfs setup --help`".into())
+        Err("this command uses that certificate. Replace it first: see --new-keys in `keelfs setup --help`".into())
     } else if stops_reads || stops_changes {
         let advice = if readiness.unready.is_empty() { ". Remove that node first".into() } else { readiness.faults() };
-        Err(format!("the majority depends on a node with those keys{advice}"))
+        Err(format!("the majority depends on a node with that certificate{advice}"))
     } else {
         Ok(())
     }
@@ -102,8 +102,8 @@ fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
         if runs_with(node, serials) {
             let name = &node.name;
             warn(&format!(
-                "the node on {name} runs with these keys, and loses its connections. If it should continue, give it new \
-                 keys: see --new-keys in `keelfs setup --help`"
+                "the node on {name} runs with this certificate, and loses its connections. If it should continue, \
+                 give it a new one: see --new-keys in `keelfs setup --help`"
             ));
         }
     }
@@ -123,7 +123,7 @@ fn check_delivery(registry: &Registry) -> ExitResult {
             Ok(_) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
             Err(GossipError::Unsupported) => {
-                warn(&format!("{name} runs an earlier release, and still accepts the keys"))
+                warn(&format!("{name} runs an earlier release, and still accepts the certificate"))
             }
             Err(GossipError::Failed(why)) => {
                 return Err(ExitError::failed(format!(
@@ -133,8 +133,8 @@ fn check_delivery(registry: &Registry) -> ExitResult {
         }
     }
     if !registry.is_majority(runs) {
-        let why = "only a minority of the nodes has the revocation. The others may run behind a broken link, and accept \
-                   the keys until they reach one of these";
+        let why = "only a minority of the nodes has the revocation. The others may be partitioned, and accept \
+                   the certificate until they reach one of these";
         return Err(ExitError::new(Exit::Unavailable, why));
     }
     Ok(())
@@ -142,7 +142,7 @@ fn check_delivery(registry: &Registry) -> ExitResult {
 
 /// What to do with a list of so many revoked keys.
 pub fn how_to_install(list: &Path, count: usize) -> String {
-    let keys = if count == 1 { "1 revoked key".into() } else { format!("{count} revoked keys") };
+    let keys = if count == 1 { "1 revoked certificate".into() } else { format!("{count} revoked certificates") };
     let list = list.display();
-    format!("{list} contains {keys}. Copy it into the key directory of each node, and reload the nodes (SIGHUP)")
+    format!("{list} contains {keys}. Copy it into each node's certificate directory, and reload the nodes (SIGHUP)")
 }

@@ -58,7 +58,7 @@ impl Reporter {
                 self.reported = (session, fenced);
                 self.restarted.drain(..sent_restarts);
             }
-            Err(why) => tracing::debug!("cannot report the programs that a loss has hit: {why}"),
+            Err(why) => tracing::debug!("cannot report the programs that a loss affects: {why}"),
         }
     }
 }

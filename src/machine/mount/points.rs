@@ -145,7 +145,7 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
     let failure = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
     if failure == Some(libc::ETIMEDOUT) {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
-                   or risk them with --lazy. Waiting does not help if its keys are revoked, or after `keelfs recover`";
+                   or risk them with --lazy. Waiting does not help if its certificate is revoked, or after `keelfs recover`";
         return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
     let mut notes = ForeignNote::all(dir);

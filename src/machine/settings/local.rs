@@ -75,7 +75,7 @@ impl Local {
 
     pub fn check_access(&self) -> ExitResult {
         if self.needs_root() {
-            return Err(ExitError::failed("only root can use the node and the keys of this machine: use sudo"));
+            return Err(ExitError::failed("only root can use the node and the certificate of this machine: use sudo"));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// For a machine that no longer knows its cluster.
 pub const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
-                                   with the authority";
+                                   with the CA";
 
 const NEEDS_MAJORITY: &str = "If no majority is left without this node, see docs/recovery.md. ";
 

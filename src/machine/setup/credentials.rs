@@ -26,8 +26,8 @@ impl<'a> ChosenKeys<'a> {
         let directory = machine.keys.display();
         let mismatch = |what: &str| {
             ExitError::failed(format!(
-                "the invitation is for {what} than the keys in {directory}. To use it, unmount the directory, and move \
-                 those keys away"
+                "the invitation is for {what} than the certificate in {directory}. To use it, unmount the directory, \
+                 and move that certificate directory away"
             ))
         };
         let own = match Keys::load(&machine.keys) {
@@ -48,10 +48,12 @@ impl<'a> ChosenKeys<'a> {
             return Ok(ChosenKeys { keys: invited, invitation });
         }
         if invited.ledger().is_revoked(&own.serial()) {
-            return Err(ExitError::failed(format!("the keys in {directory} are revoked: repeat this with --new-keys")));
+            return Err(ExitError::failed(format!(
+                "the certificate in {directory} is revoked: repeat this with --new-keys"
+            )));
         }
         if own.serial() != invited.serial() {
-            warn("this machine keeps its keys: those of the invitation are not used");
+            warn("this machine keeps its certificate: that of the invitation is not used");
         }
         Ok(ChosenKeys { keys: own, invitation: None })
     }

@@ -43,8 +43,8 @@ pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> ExitResul
     // After a lost disk, a new cluster would show an empty directory beside the real one.
     if (machine.has_keys()? && !has_authority) || founded.exists() {
         return Err(ExitError::failed(format!(
-            "this machine has keys of a cluster, but no node in {}. If that disk is not mounted, mount it. To join the \
-             cluster as a new node, {WITH_INVITATION}. For a new cluster with these keys, run `keelfs init`",
+            "this machine has a certificate, but no node in {}. If that disk is not mounted, mount it. To join the \
+             cluster as a new node, {WITH_INVITATION}. For a new cluster with this certificate, run `keelfs init`",
             machine.data.display()
         )));
     }

@@ -62,7 +62,8 @@ pub struct Machine {
 impl Machine {
     /// `old` must have been read under [`lock_settings`].
     pub fn new(old: Settings, choices: &Choices, invitation: Option<&Invitation>) -> ExitResult<Machine> {
-        let no_keys = || ExitError::failed(format!("{SETTINGS} names no keys: add tls = \"/etc/keelfs/keys\" to it"));
+        let no_keys =
+            || ExitError::failed(format!("{SETTINGS} names no certificate: add tls = \"/etc/keelfs/keys\" to it"));
         let keys = old.tls.ok_or_else(no_keys)?;
         let is_new = !DataDirectory::exists(&old.data) && !Machine::is_client();
         let containers = choices.containers || (is_new && invitation.is_some_and(|invitation| invitation.containers));

@@ -61,7 +61,7 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     if has_timed_out && let Some(node) = node {
         let progress = Box::pin(progress::of_node(machine, node)).await;
         if let Some(progress) = progress {
-            let why = format!("the node is still {progress}. It continues by itself: see `keelfs status`");
+            let why = format!("the node is still {progress}. It continues automatically: see `keelfs status`");
             return Err(ExitError::new(Exit::Unavailable, why));
         }
     }

@@ -236,7 +236,7 @@ fn of_witness(report: &NodeReport) -> Option<Problem> {
         if report.storage_full == Some(true) { "is full".into() } else { format!("has only {} free", size(free)) };
     let advice = format!(
         "files cannot grow while it is full, and deleting old files does not help. Let node {absent} catch up, or replace \
-         it, or enlarge this disk. To go on with fewer copies, run `keelfs member remove {absent} {}` (docs/witness.md)",
+         it, or enlarge this disk. To continue with fewer copies, run `keelfs member remove {absent} {}` (docs/witness.md)",
         report.id
     );
     problem(Severity::Warning, format!("this witness {burden}, and {space}"), advice)

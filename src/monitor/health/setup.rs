@@ -11,20 +11,20 @@ pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     let keys: Vec<(NodeId, KeysReport)> = reports.iter().filter_map(|report| Some((report.id, report.keys?))).collect();
     let warning = |node, what, advice: &str| Problem { severity: Severity::Warning, node, what, advice: advice.into() };
     let authorities = groups(&keys, |keys| (keys.authorities, keys.authorities_hash)).map(|groups| {
-        let what = format!("the nodes trust different authorities: {groups}");
+        let what = format!("the nodes trust different CAs: {groups}");
         warning(None, what, "copy the same ca.pem to all nodes, and run `systemctl reload keelfs` there")
     });
     let lists = groups(&keys, |keys| (keys.revoked, keys.revoked_hash)).map(|groups| {
-        let what = format!("the nodes know different revoked keys, so some of these keys still work: {groups}");
+        let what = format!("the nodes know different revoked certificates, so some of these still work: {groups}");
         warning(
             None,
             what,
             "nodes learn them from each other within seconds. Before release 0.6.0 they do not: copy the \
-                      authority's revoked.pem to those nodes, and run `systemctl reload keelfs` there",
+                      CA's revoked.pem to those nodes, and run `systemctl reload keelfs` there",
         )
     });
     let refused = keys.iter().filter(|(_, keys)| keys.reload_failed).map(|(node, _)| {
-        let what = "it has refused its new key files, and uses the previous ones".into();
+        let what = "it has refused its new certificate files, and uses the previous ones".into();
         warning(Some(*node), what, "`systemctl status keelfs` on its machine gives the reason")
     });
     authorities.into_iter().chain(lists).chain(refused).chain(expiring(reports)).chain(held_back(reports)).collect()
@@ -37,18 +37,18 @@ fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
         (seconds < EXPIRY_WARNING.as_secs()).then(|| Problem {
             severity: Severity::Warning,
             node,
-            what: format!("{keys} expire within {} days", seconds.div_ceil(86_400)),
+            what: format!("{keys} expires within {} days", seconds.div_ceil(86_400)),
             advice: advice.into(),
         })
     };
     let mut problems = Vec::new();
     for report in reports {
         let advice = "see --new-keys in `keelfs setup --help`";
-        problems.extend(warning(Some(report.id), "its keys", report.keys_expiry_seconds, advice));
+        problems.extend(warning(Some(report.id), "its certificate", report.keys_expiry_seconds, advice));
     }
     let invited = reports.iter().filter_map(|report| report.invited_expiry_seconds).min();
-    let advice = "`keelfs invite --list` shows which. Give their machines new keys, and revoke the old ones";
-    problems.extend(warning(None, "invited keys", invited, advice));
+    let advice = "`keelfs invite --list` shows which. Give their machines new certificates, and revoke the old ones";
+    problems.extend(warning(None, "at least one issued certificate", invited, advice));
     problems
 }
 

@@ -17,7 +17,7 @@ pub fn mount_metrics(activity: Arc<Activity>) -> String {
         let behind = activity.write_behind();
         writer.gauge(
             "keelfs_borrowed_inodes",
-            "Files and directories that the mount has borrowed",
+            "Files and directories that are delegated to the mount",
             behind.borrowed_inodes as u64,
         )?;
         writer.gauge(
@@ -26,11 +26,7 @@ pub fn mount_metrics(activity: Arc<Activity>) -> String {
             behind.queued_changes as u64,
         )?;
         writer.gauge("keelfs_lost_changes", "Completed changes that may be lost", behind.lost_changes as u64)?;
-        writer.counter(
-            "keelfs_recalls",
-            "How often the mount had to return what it had borrowed",
-            behind.recalls as f64,
-        )?;
+        writer.counter("keelfs_recalls", "How often the mount had to return its delegations", behind.recalls as f64)?;
         let help = "Changes that waited for the cluster despite write-behind, by reason";
         writer.counters("keelfs_synchronous_changes", help, "reason", behind.synchronous)?;
         writer.counters(

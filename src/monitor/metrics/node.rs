@@ -158,9 +158,9 @@ fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
 /// Without keys, these have no values.
 fn keys(writer: &mut Writer, summary: Option<Summary>) -> Result {
     let mut gauge = |name, help, value: fn(Summary) -> u64| writer.gauge_if_known(name, help, summary.map(value));
-    gauge("keelfs_keys_authorities", "Authorities that this node trusts", |keys| keys.authorities)?;
+    gauge("keelfs_keys_authorities", "CAs that this node trusts", |keys| keys.authorities)?;
     gauge("keelfs_keys_authorities_hash", "A hash of them; the same on all nodes", |keys| keys.authorities_hash)?;
-    gauge("keelfs_keys_revoked", "Revoked keys that this node knows", |keys| keys.revoked)?;
+    gauge("keelfs_keys_revoked", "Revoked certificates that this node knows", |keys| keys.revoked)?;
     gauge("keelfs_keys_revoked_hash", "A hash of them; the same on all nodes", |keys| keys.revoked_hash)?;
     gauge("keelfs_keys_reload_failed", "1 if the last reload has refused the files", |keys| keys.reload_failed.into())
 }
@@ -169,12 +169,12 @@ fn key_expiry(writer: &mut Writer, keys: Option<&Keys>) -> Result {
     let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     writer.gauge_if_known(
         "keelfs_keys_expiry_timestamp_seconds",
-        "When the keys of this node expire",
+        "When the certificate of this node expires",
         keys.map(|keys| seconds(keys.expires())),
     )?;
     writer.gauge_if_known(
         "keelfs_keys_invited_expiry_timestamp_seconds",
-        "When the next invited keys expire that were used, and are not revoked",
+        "When the next issued certificate expires that was used, and is not revoked",
         keys.and_then(|keys| keys.ledger().next_expiry(SystemTime::now())).map(seconds),
     )
 }
@@ -233,7 +233,7 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
 fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -> Result {
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
-    writer.gauge("keelfs_delegations", "Mounts that have borrowed files to write behind", lent.len() as u64)?;
+    writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;
     writer.gauge("keelfs_delegations_awaited", "Those of them for which other clients wait", awaited as u64)?;
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;

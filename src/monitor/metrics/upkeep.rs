@@ -12,9 +12,9 @@ pub fn write(writer: &mut Writer, replica: &Replica) -> Result {
     writer.gauge_if_known("keelfs_witness_kept_bytes", help, replica.kept_bytes())?;
     let help = "Ranges of files that are stored in one piece; each takes memory";
     writer.gauge("keelfs_extents", help, replica.state().extent_count())?;
-    let help = "Data of worn files that this node has rewritten as the leader";
+    let help = "Data that this node has defragmented as the leader";
     writer.counter("keelfs_rewritten_bytes", help, replica.rewritten_bytes() as f64)?;
-    let help = "Rewrites of worn files that have failed while this node was the leader";
+    let help = "Defragmentations that have failed while this node was the leader";
     writer.counter("keelfs_failed_rewrites", help, replica.failed_rewrites() as f64)?;
     let help = "When a pass of the scrub last ended, since 1970; 0: never";
     writer.gauge("keelfs_scrub_ended_timestamp_seconds", help, replica.scrub_ended_seconds().unwrap_or(0))

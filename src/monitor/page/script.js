@@ -270,7 +270,7 @@ const users = () => {
       row => [row.client, release(row), changes(row), `${number(row.idle_seconds)} s ago`, number(row.locked_files)],
     ),
     ...(clients.borrowed.rows.length
-      ? list('Writing behind', clients.borrowed, 'sessions', ['Client', 'Borrowed files', 'Others wait'], row => [
+      ? list('Writing behind', clients.borrowed, 'sessions', ['Client', 'Delegated files', 'Others wait'], row => [
           row.client,
           number(row.inodes),
           row.awaited ? 'Yes' : 'No',

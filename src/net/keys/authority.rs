@@ -50,7 +50,7 @@ impl Authority {
     /// The keys that were revoked so far. Fails if the list is damaged: a new one would lack them.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
-        let lists = lists.map_err(|why| failed("use the authority in", &self.directory, &why))?;
+        let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
         Ok(Ledger::new(self.trust.clone(), lists))
     }
 
@@ -84,14 +84,15 @@ impl Authority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let text = list.signed_by(&self.issuer).and_then(|list| list.pem());
-        text.map_err(|why| failed("sign a list with the authority in", &self.directory, &why))
+        text.map_err(|why| failed("sign a list with the CA in", &self.directory, &why))
     }
 }
 
 /// Create the authority of a new cluster: `ca.pem` and `ca-key.pem`.
 pub fn create_authority(directory: &Path) -> Result<()> {
     let key = generate()?;
-    let certificate = authority().self_signed(&key).map_err(|why| failed("create keys in", directory, &why))?;
+    let certificate =
+        authority().self_signed(&key).map_err(|why| failed("create a certificate in", directory, &why))?;
     write_new(
         directory,
         &[
@@ -114,7 +115,7 @@ pub fn issue_limited(authority_directory: &Path, directory: &Path, limit: &Limit
 fn create(authority_directory: &Path, directory: &Path, params: CertificateParams) -> Result<()> {
     let (authority, key) = (Authority::open(authority_directory)?, generate()?);
     let certificate = params.signed_by(&key, &authority.issuer);
-    let certificate = certificate.map_err(|why| failed("create keys in", directory, &why))?.pem();
+    let certificate = certificate.map_err(|why| failed("create a certificate in", directory, &why))?.pem();
     // Try the keys before they are written: `ca-key.pem` may not belong to `ca.pem`.
     let texts = KeyTexts {
         authority: authority.trust.text.clone(),
@@ -123,7 +124,7 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
         revoked: authority.revoked,
     };
     Keys::new(directory, &texts)
-        .map_err(|why| failed("create keys with the authority in", authority_directory, &why))?;
+        .map_err(|why| failed("create a certificate with the CA in", authority_directory, &why))?;
     let KeyTexts { authority, certificate, key, revoked } = texts;
     let public = |name, text| NewFile { name, text, secret: Secret::No };
     let mut files = vec![
@@ -162,11 +163,12 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Le
     }
     let (text, list) = (authority.sign(&revoked)?, authority_directory.join(REVOKED));
     if text.len() as u64 > FILE_BYTES_MAX {
-        return bad(format!("cannot revoke more keys: {} is full. Replace the authority", list.display()));
+        return bad(format!("cannot revoke more certificates: {} is full. Replace the CA", list.display()));
     }
     // Try the list before it is written: `ca-key.pem` may not belong to `ca.pem`.
-    SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities)
-        .map_err(|_| failed("revoke keys with", authority_directory, &"ca-key.pem does not belong to ca.pem"))?;
+    SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities).map_err(|_| {
+        failed("revoke certificates with", authority_directory, &"ca-key.pem does not belong to ca.pem")
+    })?;
     replace(&list, &text)?;
     Ok((list, revoked.len()))
 }

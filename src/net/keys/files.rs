@@ -140,7 +140,7 @@ pub(super) fn write_new(directory: &Path, files: &[NewFile]) -> Result<()> {
     let paths: Vec<PathBuf> = files.iter().map(|file| directory.join(file.name)).collect();
     if let Some(existing) = paths.iter().find(|path| path.exists()) {
         return bad(format!(
-            "{} already exists, and keys are never overwritten; choose another directory",
+            "{} already exists, and certificates and keys are never overwritten; choose another directory",
             existing.display()
         ));
     }

@@ -62,11 +62,11 @@ pub enum Scope {
 /// Why the ledger does not take an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadEntry {
-    #[error("no authority in ca.pem has signed it")]
+    #[error("no CA in ca.pem has signed it")]
     Untrusted,
     #[error("a name has at most {NAME_BYTES_MAX} bytes")]
     LongName,
-    #[error("the cluster keeps about 4,000 invitations, and has no room for more: replace the authority")]
+    #[error("the cluster keeps about 4,000 invitations, and has no room for more: replace the CA")]
     Full,
 }
 

@@ -121,7 +121,7 @@ impl Keys {
     fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
-        let keys = Keys::new(&absolute, &texts).map_err(|why| failed("use the keys in", directory, &why))?;
+        let keys = Keys::new(&absolute, &texts).map_err(|why| failed("use the certificate in", directory, &why))?;
         keys.learn_all(store::read(directory)?);
         keys.store.lock().saved = keys.ledger().digest(Scope::Revocations);
         Ok(keys)
@@ -138,7 +138,7 @@ impl Keys {
         if new.role() != self.role() {
             let (old, new) = (self.role(), new.role());
             return bad(format!(
-                "cannot use the keys in {}: they are keys of a {new}, not of a {old}",
+                "cannot use the certificate in {}: it is that of a {new}, not of a {old}",
                 self.directory.display()
             ));
         }
@@ -214,7 +214,7 @@ impl Keys {
 
     fn check_not_revoked(&self) -> Result<()> {
         if self.ledger().is_revoked(&self.serial()) {
-            return Err(failed("use the keys in", &self.directory, &format!("they were revoked: {NEW_KEYS}")));
+            return Err(failed("use the certificate in", &self.directory, &format!("it was revoked: {NEW_KEYS}")));
         }
         Ok(())
     }
@@ -311,7 +311,7 @@ impl Peer {
         loop {
             let trust = changes.borrow_and_update().ledger.trust.clone();
             if self.is_revoked() {
-                return "its key was revoked".into();
+                return "its certificate was revoked".into();
             }
             if let Err(why) = trust.verify(&self.chain, SystemTime::now()) {
                 return why.to_string();
@@ -360,18 +360,18 @@ pub async fn reload(keys: Option<Keys>) {
 /// The same. Returns the error that was logged.
 pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
     let Some(keys) = keys else {
-        tracing::info!("received SIGHUP: this process has no keys to reload");
+        tracing::info!("received SIGHUP: this process has no certificate to reload");
         return None;
     };
     let directory = keys.directory.clone();
     // Not on this thread: the directory may be in the tree that this process serves.
     let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => {
-            tracing::info!("reloaded the keys in {}: new connections use them", directory.display());
+            tracing::info!("reloaded the certificate in {}: new connections use it", directory.display());
             return None;
         }
-        Ok(Err(why)) => format!("{why}; the previous keys stay in use"),
-        Err(why) => format!("cannot reload the keys: {why}"),
+        Ok(Err(why)) => format!("{why}; the previous certificate stays in use"),
+        Err(why) => format!("cannot reload the certificate: {why}"),
     };
     tracing::error!("{why}");
     Some(why)

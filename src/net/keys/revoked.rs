@@ -37,15 +37,15 @@ impl SignedList {
             Ok(lists) if is_whole && !lists.is_empty() => {
                 lists.iter().map(|list| SignedList::verify(list.to_vec(), authorities)).collect()
             }
-            _ => bad(format!("{REVOKED} is damaged or incomplete: copy it again from the authority's directory")),
+            _ => bad(format!("{REVOKED} is damaged or incomplete: copy it again from the CA's directory")),
         }
     }
 
     pub(super) fn verify(der: Vec<u8>, authorities: &[CertificateDer<'static>]) -> Result<SignedList> {
         let Some(signer) = authorities.iter().find(|authority| has_signed(authority, &der)) else {
             return bad(format!(
-                "{REVOKED} is damaged, or not signed by the authority in ca.pem: copy it again from the directory of \
-                 this authority, or remove it if that has none"
+                "{REVOKED} is damaged, or not signed by the CA in ca.pem: copy it again from the directory of \
+                 this CA, or remove it if that has none"
             ));
         };
         Ok(SignedList { revoked: entries(&der)?, signer: signer.clone(), der })

@@ -55,7 +55,7 @@ fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {
 /// A missing file has no entries. A damaged one is an error, because revoked keys would work again.
 pub(super) fn read(directory: &Path) -> Result<Vec<Entry>> {
     let file = directory.join(LEDGER);
-    let damaged = "it is damaged. Delete it: this machine then learns the revoked keys from the other nodes";
+    let damaged = "it is damaged. Delete it: this machine then learns the revocations from the other nodes";
     match std::fs::read(&file) {
         Ok(bytes) => decode(&bytes).ok_or_else(|| failed("use", &file, &damaged)),
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(Vec::new()),

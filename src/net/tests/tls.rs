@@ -241,7 +241,7 @@ async fn reloaded_keys_are_used_for_new_connections_and_invalid_ones_are_not() {
     };
     put("theirs/client");
     let why = served.reload().unwrap_err().to_string();
-    assert!(why.contains("they are keys of a client, not of a node"), "{why}");
+    assert!(why.contains("it is that of a client, not of a node"), "{why}");
     fs::write(files.at("ours/node/cert.pem"), "half a fi").unwrap();
     assert!(served.reload().unwrap_err().to_string().contains("cert.pem holds no certificate"));
     try_with(with(Some(old.clone()), None), address, Purpose::Client).await.unwrap();
@@ -294,7 +294,7 @@ async fn a_revoked_key_is_refused_and_its_connections_end() {
     let (thief, _server) = server_with(Some(files.keys("ours/peer"))).await;
     expect_refused(
         try_with(with(Some(files.keys("ours/later")), None), thief, Purpose::Client).await,
-        "the key of this node was revoked",
+        "the certificate of this node was revoked",
     );
     let other = files.keys("ours/client");
     let link = Link::new(with(Some(other.clone()), None), thief, None, Purpose::Client);
@@ -303,7 +303,7 @@ async fn a_revoked_key_is_refused_and_its_connections_end() {
     other.reload().unwrap();
     assert!(waiting.await.unwrap_err().to_string().contains("was revoked"));
     fs::copy(&list, files.at("ours/stolen/revoked.pem")).unwrap();
-    assert!(Keys::load(&files.at("ours/stolen")).unwrap_err().to_string().contains("they were revoked"));
+    assert!(Keys::load(&files.at("ours/stolen")).unwrap_err().to_string().contains("it was revoked"));
 }
 
 #[test]
@@ -326,8 +326,8 @@ fn a_list_of_revoked_keys_is_complete_and_of_a_trusted_authority_or_refused() {
         (&list[..list.len() / 2], "damaged or incomplete"),
         (&cut, "damaged or incomplete"),
         (&flipped, "damaged, or not signed"),
-        (&foreign, "not signed by the authority in ca.pem"),
-        (&[&list[..], &foreign].concat(), "not signed by the authority in ca.pem"),
+        (&foreign, "not signed by the CA in ca.pem"),
+        (&[&list[..], &foreign].concat(), "not signed by the CA in ca.pem"),
     ] {
         fs::write(&copy, text).unwrap();
         let error = keys.reload().unwrap_err().to_string();
@@ -375,7 +375,7 @@ fn keys_of_the_first_release_are_valid_and_can_be_revoked() {
     let (list, _) = revoke(&authority, std::slice::from_ref(&node)).unwrap();
     keys.reload().unwrap();
     fs::copy(list, node.join("revoked.pem")).unwrap();
-    assert!(Keys::load(&node).unwrap_err().to_string().contains("they were revoked"));
+    assert!(Keys::load(&node).unwrap_err().to_string().contains("it was revoked"));
 }
 
 #[test]

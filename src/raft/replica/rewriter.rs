@@ -76,7 +76,7 @@ impl Replica {
                     && self.leading().is_ok()
                 {
                     self.failed_rewrites.fetch_add(1, Relaxed);
-                    warnings.warn("failed", format!("cannot rewrite a worn file, trying again later: {error}"));
+                    warnings.warn("failed", format!("cannot defragment a file, trying again later: {error}"));
                 }
             }
         })

@@ -55,7 +55,7 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
     };
     if is_needed {
         Err(ExitError::usage(format!(
-            "cannot write the increment to {}: that is a backup which it continues; name another file",
+            "cannot write the incremental backup to {}: that is a backup which it continues; name another file",
             file.display()
         )))
     } else {

@@ -42,7 +42,7 @@ pub fn load() -> ExitResult<Option<Plan>> {
     match fs::read_to_string(SETTINGS) {
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
         text => toml::from_str(&text.context(what)?).context(what).map_err(|why| {
-            ExitError::failed(format!("{}; write it anew with `keelfs nightly on DIR`", why.message.trim_end()))
+            ExitError::failed(format!("{}; write it again with `keelfs nightly on DIR`", why.message.trim_end()))
         }),
     }
 }

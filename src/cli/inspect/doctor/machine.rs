@@ -107,21 +107,23 @@ pub fn backup(is_node: bool) -> Option<Finding> {
 
 pub fn keys(directory: Option<&Path>) -> Finding {
     let check = Check::Keys;
-    let Some(directory) = directory else { return check.skipped("no keys: name their directory with --tls") };
+    let Some(directory) = directory else { return check.skipped("no certificate: name its directory with --tls") };
     // This also finds keys that others can read.
     let keys = match Keys::load(directory) {
         Ok(keys) => keys,
-        Err(why) => return check.bad(why.to_string(), "without valid keys, this machine cannot connect to the nodes"),
+        Err(why) => {
+            return check.bad(why.to_string(), "without a valid certificate, this machine cannot connect to the nodes");
+        }
     };
     let (role, shown, days) = (keys.role(), directory.display(), EXPIRY_WARNING.as_secs() / 86_400);
     match valid_for(directory, EXPIRY_WARNING) {
-        Ok(()) => {
-            check.good(format!("the keys of a {role} in {shown} are private, and valid for more than {days} days"))
-        }
+        Ok(()) => check.good(format!(
+            "the {role} certificate in {shown} is valid for more than {days} days, and its key is private"
+        )),
         // The reason is about that later day.
         Err(_) => check.bad(
-            format!("the keys in {shown} expire within {days} days"),
-            "replace them, and those of the other machines (docs/keys.md)",
+            format!("the certificate in {shown} expires within {days} days"),
+            "replace it, and those of the other machines (docs/keys.md)",
         ),
     }
 }

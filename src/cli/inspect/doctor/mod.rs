@@ -103,7 +103,7 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     let is_own_cluster =
         args.node.is_none() && args.dir.is_none() && matches!(client::nodes_of_environment(), Ok(None));
     if is_own_cluster && args.tls.is_none() && local.needs_root() {
-        return vec![Check::Nodes.skipped("only root can read the keys of this machine")];
+        return vec![Check::Nodes.skipped("only root can read the private key of this machine")];
     }
     // This may look up names.
     let remote = match timeout(

@@ -20,7 +20,7 @@ const RESTART: &str =
 /// `None`: this machine is not meant to run a node.
 pub fn check(local: &Local) -> Option<Finding> {
     if local.needs_root() {
-        return Some(CHECK.bad("this user cannot check the node and its keys", "run `sudo keelfs doctor`"));
+        return Some(CHECK.bad("this user cannot check the node and its certificate", "run `sudo keelfs doctor`"));
     }
     let settings = local.settings_of_package()?;
     let data = &settings.data;
@@ -46,7 +46,7 @@ fn without_data(settings: &Settings) -> Option<Finding> {
     if Path::new(NODES).exists() || Keys::load(keys).ok()?.role() == Role::Client {
         return None;
     }
-    let found = format!("this machine has the keys of a node, but {} contains no node", settings.data.display());
+    let found = format!("this machine has a node certificate, but {} contains no node", settings.data.display());
     let advice = format!(
         "mount its disk. If the data is lost, {}. If the machine has left its cluster, delete {}",
         remedy::WITH_INVITATION,

@@ -106,7 +106,7 @@ fn report(overview: &Overview) -> Vec<ScreenLine> {
         ScreenLine::plain(""),
     ];
     let tables = match &overview.paths {
-        Some(paths) if paths.is_empty() => "no changes are known: there are none, or the key is limited".into(),
+        Some(paths) if paths.is_empty() => "no changes are known: there are none, or the certificate is scoped".into(),
         Some(paths) => table_of_paths(paths),
         None if overview.clients.is_empty() => table(overview),
         None => format!("{}\n\n{}", table(overview), table_of_clients(&overview.clients)),

@@ -70,7 +70,7 @@ fn a_revoked_key_loses_its_connections_and_all_others_keep_theirs() {
     assert_eq!(fs::read_to_string(mount.at.join("file")).expect("a read"), "one");
     let keys = cluster.directory().join("keys");
     let revoked = cluster.keelfs(&["keys", "revoke", &text(&keys.join("authority")), &stolen]).expect_success();
-    assert!(revoked.stdout.contains("1 revoked key"), "{}", revoked.stdout);
+    assert!(revoked.stdout.contains("1 revoked certificate"), "{}", revoked.stdout);
     for node in 1..=3 {
         fs::copy(keys.join("authority/revoked.pem"), keys.join(format!("node-{node}/revoked.pem"))).expect("a copy");
         cluster.signal(node, "HUP");

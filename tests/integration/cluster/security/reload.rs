@@ -47,7 +47,7 @@ fn a_cluster_gets_a_new_authority_without_a_restart() {
         for holder in ["node-1", "node-2", "node-3", "client"] {
             fs::write(keys.join(holder).join("ca.pem"), authorities).expect("a new ca.pem");
         }
-        hang_up_all(&cluster, "new connections use them");
+        hang_up_all(&cluster, "new connections use it");
     };
     let (old_authority, new_authority) = (text(&keys.join("authority/ca.pem")), text(&new.join("ca.pem")));
 
@@ -60,7 +60,7 @@ fn a_cluster_gets_a_new_authority_without_a_restart() {
             fs::copy(made.join(file), keys.join(holder).join(file)).expect("a new key");
         }
     }
-    hang_up_all(&cluster, "new connections use them");
+    hang_up_all(&cluster, "new connections use it");
     trust(&new_authority);
     works(&cluster, "new keys");
 
@@ -68,7 +68,7 @@ fn a_cluster_gets_a_new_authority_without_a_restart() {
     let certificate = keys.join("node-1/cert.pem");
     let good = text(&certificate);
     fs::write(&certificate, &good[..good.len() / 2]).expect("half a certificate");
-    hang_up(&cluster, &[1], "the previous keys stay in use");
+    hang_up(&cluster, &[1], "the previous certificate stays in use");
     cluster.kill(&[2, 3]);
     cluster.restart(&[2, 3]);
     works(&cluster, "and all connections are new ones");
@@ -81,7 +81,7 @@ fn without_keys_sighup_changes_nothing() {
     let cluster = Cluster::start(3, [1, 2]);
     let pids = |cluster: &Cluster| cluster.status().into_iter().map(|node| node.pid).collect::<Vec<_>>();
     let before = pids(&cluster);
-    hang_up_all(&cluster, "no keys to reload");
+    hang_up_all(&cluster, "no certificate to reload");
     works(&cluster, "after it");
     assert_eq!(pids(&cluster), before);
 }

@@ -35,7 +35,7 @@ keelfs ls / --tls sold --node "$NODE3"
 listed '^sold +client +/ +read-write +20[0-9-]{8} +20[0-9-]{8} +yes'
 keelfs member list --tls other
 listed '^other .* never'
-says 'limited key cannot' keelfs invite --list --authority none --tls reader
+says 'scoped certificate cannot' keelfs invite --list --authority none --tls reader
 no_match sold said
 
 # An old copy of the authority knows the names, and gives no number twice.
@@ -57,7 +57,7 @@ is_refused by-hand "$NODE1"
 # The running nodes refuse at once, and the absent one when it is back.
 keelfs cluster kill 3
 refused 'majority depends' keelfs invite --revoke "$NODE2" --authority "$authority"
-refused 'uses those keys' keelfs invite --revoke other --authority "$authority" --tls other
+refused 'uses that certificate' keelfs invite --revoke other --authority "$authority" --tls other
 says 'when it returns' keelfs invite --revoke sold --authority "$authority"
 is_refused sold "$NODE1"
 is_refused sold "$NODE2"
@@ -78,13 +78,13 @@ echo 'subjectAltName = DNS:node.keelfs' >extensions
 openssl x509 -req -in request -extfile extensions -CA "$authority/ca.pem" -CAkey "$authority/ca-key.pem" -days 30 -out short.pem
 cp short.pem cluster/keys/node-1/cert.pem
 reload_node_1
-soon says 'node 1: its keys expire within 30 days' keelfs status
+soon says 'node 1: its certificate expires within 30 days' keelfs status
 has_said 'needs attention'
 
 # A client remembers that a node was revoked.
 keelfs invite --revoke "$NODE3" --authority first-day
 keelfs ls / --tls reader
-refused 'key of this node was revoked' keelfs ls / --tls reader --node "$NODE3"
+refused 'certificate of this node was revoked' keelfs ls / --tls reader --node "$NODE3"
 
 # Node 2 has no list in its files, and no other node is left to ask.
 keelfs cluster stop

@@ -81,10 +81,10 @@ done
 is $'removed\t/f\ncreated\t/moved' keelfs snapshot diff s --tls key
 
 # A limited key cannot manage snapshots, but it can restore and save its own directory.
-refused 'not limited' keelfs snapshot create t --tls key
-refused 'not limited' keelfs snapshot delete s --tls key
-refused 'not limited' keelfs snapshot schedule h --every 1h --keep 1 --tls key
-refused 'not limited' keelfs snapshot limit 1 --tls key
+refused 'not scoped' keelfs snapshot create t --tls key
+refused 'not scoped' keelfs snapshot delete s --tls key
+refused 'not scoped' keelfs snapshot schedule h --every 1h --keep 1 --tls key
+refused 'not scoped' keelfs snapshot limit 1 --tls key
 keelfs snapshot restore s / --replace --tls key
 is f ls mnt1/team
 keelfs backup --snapshot s --tls key | is $'./\n./f' tar -t

@@ -23,12 +23,12 @@ served first --config first.toml
 first=$!
 keelfs join --config second.toml --node "$NODE2"
 served second --config second.toml
-grep 'cs733 protocol checks neither keys nor permissions' first.log
+grep 'cs733 protocol checks neither certificates nor permissions' first.log
 soon second_is_voter
 
 # `doctor` examines the keys and the data, whatever else it finds on this machine.
 keelfs doctor --config second.toml --node "$NODE2" >findings || true
-grep "in $PWD/keys are private" findings
+grep "in $PWD/keys is valid.*its key is private" findings
 grep "$PWD/second-data" findings
 
 # `leave` and `recover` find their node.

@@ -16,7 +16,7 @@ ln -s keel4 web
 run_example 1 >printed
 run_example 2 >>printed
 grep 'survives: 1' printed
-grep 'authority is in' printed
+grep 'CA is in' printed
 grep 'turn on undo' printed
 is 700 stat -c %a keel1/etc/keelfs/authority
 
@@ -54,7 +54,7 @@ print_configuration >before
 ssh keel1 keelfs invite >invitation
 says 'node 1' ssh keel1 keelfs setup
 no_match 'turn on undo' said
-says 'node 2, with the keys named key-2' join_cluster keel2 <invitation
+says 'node 2, with the certificate named key-2' join_cluster keel2 <invitation
 says client ssh web keelfs setup
 refused 'edit that file' ssh keel2 keelfs setup --mount /srv/other
 refused 'another role' join_cluster web <invitation
@@ -160,7 +160,7 @@ run_example 4
 # The client has lost its access. A new invitation does not replace its revoked keys.
 refused revoked ssh web keelfs ls /
 ssh keel1 keelfs invite --list | grep -E '^web +client +/www +revoked'
-ssh keel1 keelfs invite web --client --path /www --read-only | refused 'are revoked' join_cluster web
+ssh keel1 keelfs invite web --client --path /www --read-only | refused 'is revoked: repeat' join_cluster web
 
 # The nodes know the keys of a container too, so the saved authority is enough to revoke them.
 ssh keel1 keelfs keys client /etc/keelfs/authority /etc/keelfs/container --path /www
@@ -217,4 +217,4 @@ refused 'the majority needs node 1' ssh keel1 keelfs remount
 says 'keel5 is removed' ssh keel1 keelfs member remove keel5
 
 # The name of keys does not show which node depends on them.
-says 'the node on keel3 runs with these keys' ssh keel1 keelfs invite --revoke key-3
+says 'the node on keel3 runs with this certificate' ssh keel1 keelfs invite --revoke key-3

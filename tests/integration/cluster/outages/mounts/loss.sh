@@ -39,7 +39,7 @@ in_two_steps open_files read_open_files
 
 # The mount is stopped, and loses its queue because another client needs the file.
 with_queue STOP "$mount"
-soon refused 'has borrowed it' keelfs read /d/log --timeout 2s
+soon refused 'is delegated to a mount' keelfs read /d/log --timeout 2s
 says 'clients wait for /d/log' keelfs status
 keelfs read /d/log --timeout 2min >kept
 says 'may have lost its last changes in /d' keelfs status

@@ -25,13 +25,13 @@ cp other/revoked.pem cluster/keys/node-3
 reload 3
 soon says 'still work: 1 on node 1, 2; 2 on node 3' keelfs status
 has_said 'needs attention'
-refused 'some of these keys still work' keelfs doctor
+refused 'some of these still work' keelfs doctor
 soon grep 'key was revoked' thief.log
 
 # A damaged list is reported too.
 echo damaged >cluster/keys/node-3/revoked.pem
 refused 'revoked.pem is damaged' reload 3
-soon says 'node 3: it has refused its new key files' keelfs status
+soon says 'node 3: it has refused its new certificate files' keelfs status
 
 # The warnings end when node 3 has the right files.
 cp cluster/keys/authority/{ca,revoked}.pem cluster/keys/node-3

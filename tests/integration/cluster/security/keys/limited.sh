@@ -16,7 +16,7 @@ keelfs cp data :/data
 keelfs stat /data
 keelfs ttl /data 1h
 keelfs mv /data /logs
-refused 'limited to a directory' keelfs check
+refused 'scoped to a directory' keelfs check
 quota_path=$(keelfs quota | awk 'NR == 2 { print $1 }')
 test "$quota_path" = /
 
