@@ -10,6 +10,7 @@ use crate::text::{printable, unicode};
 use serde::Serialize;
 use serde_json::Value;
 use std::io::{IsTerminal, Write, stderr, stdin, stdout};
+use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -105,9 +106,38 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// A duration as the flags accept it. Days are the largest unit, because months and years are not whole days.
+pub fn duration(time: Duration) -> String {
+    const DAY_SECONDS: u64 = 86_400;
+    let days = time.as_secs() / DAY_SECONDS;
+    let rest = time - Duration::from_secs(days * DAY_SECONDS);
+    match days {
+        0 | 1 => humantime::format_duration(time).to_string(),
+        _ if rest.is_zero() => format!("{days}days"),
+        _ => format!("{days}days {}", humantime::format_duration(rest)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fs::syntax::parse_duration_ns;
+
+    #[test]
+    fn durations_are_shown_in_days_and_are_valid_input() {
+        let parsed = |text: &str| Duration::from_nanos(parse_duration_ns(text.as_bytes()).unwrap());
+        for (given, shown) in [
+            ("0", "0s"),
+            ("90m", "1h 30m"),
+            ("25h", "1day 1h"),
+            ("1w", "7days"),
+            ("365d", "365days"),
+            ("400d1.5s", "400days 1s 500ms"),
+        ] {
+            assert_eq!(duration(parsed(given)), shown);
+            assert_eq!(parsed(shown), parsed(given));
+        }
+    }
 
     #[test]
     fn every_name_can_be_printed_as_json() {

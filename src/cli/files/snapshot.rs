@@ -3,7 +3,7 @@
 use super::restore::report;
 use super::stat::{kind, rfc3339};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
-use crate::cli::output::{self, Output, columns, for_stdout, with_path};
+use crate::cli::output::{self, Output, columns, duration, for_stdout, with_path};
 use crate::cli::{find, paths};
 use crate::client::{
     Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, SNAPSHOTS_RISK, Schedule,
@@ -208,7 +208,7 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitRes
         json!({ "name": name, "every_seconds": every.as_secs(), "keep": keep, "failure": failure })
     });
     let rows = all.iter().cloned().map(|Schedule { name, every, keep, failure }| {
-        [name, humantime::format_duration(every).to_string(), keep.to_string(), failure.unwrap_or("-".into())]
+        [name, duration(every), keep.to_string(), failure.unwrap_or("-".into())]
     });
     let table = columns(["SCHEDULE", "EVERY", "KEEP", "FAILURE"], rows.collect());
     output.show(&objects.collect::<Value>(), || if all.is_empty() { "no schedules".into() } else { table })

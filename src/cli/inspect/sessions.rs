@@ -2,7 +2,7 @@
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
-use crate::cli::output::{Output, columns, for_stdout};
+use crate::cli::output::{Output, columns, duration, for_stdout};
 use crate::fs::{DelegationEntry, Refusal, SessionEntry};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
 use crate::machine::error::{ExitError, ExitResult};
@@ -75,7 +75,7 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientRe
         let [changes, bytes] = report.map_or(["-".into(), "-".into()], |report| rate_cells(report.rates));
         [
             entry.session.0.to_string(),
-            format!("{} ago", humantime::format_duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
+            format!("{} ago", duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
             number(entry.locked),
             number(entry.ephemeral),
             number(entry.nameless),

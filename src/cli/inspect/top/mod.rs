@@ -7,7 +7,7 @@ mod screen;
 use super::sessions::{or_dash, rate_cells};
 use crate::cli::args::TopArgs;
 use crate::cli::find;
-use crate::cli::output::{Output, columns, for_stdout};
+use crate::cli::output::{Output, columns, duration, for_stdout};
 use crate::machine::console::raw;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::monitor::health::clients::{ClientReport, PathReport};
@@ -163,7 +163,7 @@ fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
         report.host.clone(),
         or_dash(Some(for_stdout(name.as_bytes()))),
         match report.down_seconds {
-            Some(seconds) => format!("down for {}", humantime::format_duration(Duration::from_secs(seconds))),
+            Some(seconds) => format!("down for {}", duration(Duration::from_secs(seconds))),
             None => report.role_and_kind(),
         },
         or_dash(report.lag.map(|lag| lag.to_string())),
