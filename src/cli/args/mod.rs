@@ -125,7 +125,7 @@ pub enum Subcommand {
     #[command(subcommand)]
     Member(MemberCommand),
     /// Mount the tree of a running cluster
-    #[command(after_help = "Example:\n  keelfs mount 10.0.0.1:7700,10.0.0.2:7700 /srv/shared --background")]
+    #[command(after_help = MOUNT_HELP)]
     Mount(MountArgs),
     /// Unmount, even if the process that served the mount has ended
     #[command(after_help = "Example:\n  keelfs umount /srv/shared")]

@@ -5,6 +5,53 @@ use clap::Args;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+/// The end of `keelfs mount --help`.
+pub const MOUNT_HELP: &str = "\
+Mount options for access:
+  tls=DIR                Same as --tls
+  ro                     Mount read-only
+  noexec                 Do not execute programs
+  nosymfollow            Do not follow symbolic links
+  allow_dev              Let programs open device nodes (root only)
+  allow_suid             Honour set-user-ID bits and file capabilities (root only)
+  noallow_other          Only the user who mounts can use the mount
+  snapshots=WHO          Who can enter .snapshots: owner (default), root, all or off
+  ro_attributes          Make the extended attributes of keelfs read-only
+  context=LABEL          SELinux label of all files (root only)
+  fscontext=LABEL        SELinux label of the file system (root only)
+  defcontext=LABEL       SELinux label of unlabelled files (root only)
+  rootcontext=LABEL      SELinux label of the top directory (root only)
+
+Mount options for reading and writing:
+  consistency=strict     Read from the cache when it is known to be current (default)
+  consistency=quorum     Ask a majority for each read: slow, but never stale
+  consistency=local      Ask only the nearest node: needs no majority, but may be stale
+  memory=SIZE            Size of the mount's cache [default: 256M]
+  pages                  Use the kernel's page cache for files that are open only for reading
+  write-behind           Speed up small changes; a crash can lose those since the last fsync
+  max_write=SIZE         Size of the largest atomic write, 4K to 1M [default: 1M]
+  notify                 Let inotify report the changes of other machines too
+
+Mount options for outages:
+  soft                   Without a majority, operations fail after the timeout (default)
+  hard                   Operations wait until the majority is back
+  timeout=TIME           How long soft operations and an ending mount wait [default: 30s]
+  restart                Restart containers and listed services that have lost locks or changes
+  norestart              Do not restart them (default)
+  retry=TIME             How long to keep trying to mount; a plain number means minutes
+  bg                     If the first attempt fails, succeed, and keep trying in the background
+  fg                     Keep trying in the foreground
+  _netdev                Without retry, bg and fg: wait about 30s, then try in the background
+  nofail                 With _netdev: succeed although the directory is not mounted yet
+
+Other mount options:
+  metrics=ADDRESS        Serve the mount's metrics at this address
+  metrics_password=FILE  Protect the metrics with the password in this file
+  fsname=NAME            The name in the first column of df
+
+Example:
+  keelfs mount 10.0.0.1:7700,10.0.0.2:7700 /srv/shared --background";
+
 #[derive(Debug, Default, Args)]
 pub struct MountArgs {
     /// Addresses of nodes, comma-separated, and optionally the directory to mount. Name several nodes, so that one may
@@ -13,10 +60,7 @@ pub struct MountArgs {
     pub export: Export,
     /// Where to mount
     pub dir: PathBuf,
-    /// Mount options, comma-separated: ro, noallow_other, allow_dev, allow_suid, noexec, timeout=30s, hard, restart,
-    /// retry=2min, bg, consistency=strict|quorum|local, memory=BYTES, pages, notify, write-behind, max_write=BYTES,
-    /// metrics=ADDRESS, metrics_password=FILE, snapshots=root|owner|all|off, ro_attributes, tls=DIR (same as --tls),
-    /// and the general options of fstab
+    /// Mount options, comma-separated: those listed below, and the general options of fstab
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// A client's certificate directory, from `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]

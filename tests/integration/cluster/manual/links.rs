@@ -69,3 +69,19 @@ fn the_reference_lists_each_command() {
         assert!(reference.contains(&format!("`keelfs {command}`")), "docs/commands.md lacks {command}");
     }
 }
+
+#[test]
+fn the_help_explains_each_mount_option() {
+    let manual = page("docs/mounting.md");
+    let tables = manual.split("\n\n").filter(|paragraph| paragraph.starts_with("| option |"));
+    let first_cells = tables.flat_map(str::lines).filter_map(|row| row.split('|').nth(1));
+    let options: Vec<&str> = first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
+    assert!(options.len() >= 30, "docs/mounting.md has only {options:?}");
+
+    let help = run(keelfs().args(["mount", "--help"]), None, LIMIT).stdout;
+    for option in options {
+        let mut explained = help.lines().filter_map(|line| line.trim().split_once("  "));
+        let has_line = explained.any(|(shown, _)| shown.split('=').next() == option.split('=').next());
+        assert!(has_line, "`keelfs mount --help` has no line for {option}");
+    }
+}
