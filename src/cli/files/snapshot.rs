@@ -9,7 +9,7 @@ use crate::client::{
     Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, SNAPSHOTS_RISK, Schedule,
     Snapshot, TreePath,
 };
-use crate::fs::FileKind;
+use crate::fs::{ClientKind, FileKind};
 use crate::machine::console::{self, Progress};
 use crate::machine::error::ExitResult;
 use crate::node::signals::Signals;
@@ -54,14 +54,27 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     find::cluster(remote)?.with_tree(work).await
 }
 
-/// Make a change that leads to a snapshot. If there is none yet, tell who can read it.
+/// Make a change that leads to a snapshot. If there is none yet, warn if users other than root can read it.
 async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let is_first = tree.snapshots().await?.is_empty();
     let changed = change.await?;
     if is_first {
-        console::warn(SNAPSHOTS_RISK);
+        // Nodes of earlier releases do not tell.
+        let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
+        if may_expose_snapshots(activity.clients.iter().map(|client| &client.kind)) {
+            console::warn(SNAPSHOTS_RISK);
+        }
     }
     Ok(changed)
+}
+
+/// Whether a mount may show snapshots to users other than root. If no mount is known, the default options count.
+fn may_expose_snapshots<'a>(clients: impl Iterator<Item = &'a ClientKind>) -> bool {
+    let restricts = |option: &str| matches!(option, "snapshots=root" | "snapshots=off");
+    let is_restricted =
+        |kind: &ClientKind| matches!(kind, ClientKind::Mount(mount) if mount.options.split(',').any(restricts));
+    let mut mounts = clients.filter(|kind| **kind != ClientKind::Other).peekable();
+    mounts.peek().is_none() || !mounts.all(is_restricted)
 }
 
 async fn list(tree: &Client, output: Output) -> ExitResult {
@@ -232,4 +245,23 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
         [file.version().to_string(), size, rfc3339(file.0.mtime), places]
     });
     output.show(&objects.collect::<Value>(), || columns(["VERSION", "SIZE", "MODIFIED", "IN"], rows.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::MountProfile;
+
+    #[test]
+    fn the_first_snapshot_warns_unless_all_mounts_restrict_it() {
+        let mount =
+            |options: &str| ClientKind::Mount(MountProfile { release: "0.7.0".into(), options: options.into() });
+        assert!(!may_expose_snapshots(
+            [mount("hard,snapshots=root"), mount("snapshots=off"), ClientKind::Other].iter()
+        ));
+        assert!(may_expose_snapshots([ClientKind::Other].iter()));
+        for open in [mount(""), mount("snapshots=all"), ClientKind::OldMount, ClientKind::UnknownMount] {
+            assert!(may_expose_snapshots([mount("snapshots=root"), open].iter()));
+        }
+    }
 }
