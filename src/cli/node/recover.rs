@@ -9,7 +9,7 @@ use crate::log::{DirectoryLock, Log};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::machine::settings::local::other_members;
+use crate::machine::settings::local::{Local, other_members};
 use crate::monitor::health::is_witness;
 use crate::net::{Keys, lineage};
 use crate::node::{DataDirectory, witness};
@@ -73,9 +73,17 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
         format!(
             "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `{}`. Then add the other \
              machines as new nodes: see --rejoin in `keelfs setup --help`",
-            local.start_command()
+            start_command(&local)
         )
     })
+}
+
+/// `setup` starts the service and waits for the mount, but needs the settings of the package, with a certificate.
+fn start_command(local: &Local) -> String {
+    match local.settings_of_package() {
+        Some(settings) if settings.tls.is_some() => "keelfs setup".into(),
+        _ => local.start_command(),
+    }
 }
 
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
@@ -165,4 +173,27 @@ fn changed(log_end: &LogEnd) -> Option<String> {
     let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
     // The format has no years after 9999, and its writer fails for them.
     (seconds < 253_402_300_800).then(|| humantime::format_rfc3339_seconds(time).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::settings::{SETTINGS, Settings};
+
+    #[test]
+    fn setup_is_advised_where_it_can_start_the_node() {
+        let advice = |file: &str, tls: Option<&str>| {
+            let settings = Settings {
+                data: "/data".into(),
+                listen: None,
+                tls: tls.map(Into::into),
+                mount: None,
+                options: Vec::new(),
+            };
+            start_command(&Local { data: "/data".into(), settings: Some((file.into(), settings)) })
+        };
+        assert_eq!(advice(SETTINGS, Some("/keys")), "keelfs setup");
+        assert_ne!(advice(SETTINGS, None), "keelfs setup");
+        assert_eq!(advice("own.toml", Some("/keys")), "keelfs serve --config own.toml");
+    }
 }
