@@ -6,7 +6,7 @@ use crate::kernel_cache::inodes::KernelInodes;
 use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
-use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Harm, Ino, Query, Refusal, Reply, SessionId};
+use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Harm, Ino, Query, Reply};
 use keelfs_proxy::ask::{self, Ask, Within};
 use keelfs_proxy::{Failure, Freshness, Proxy};
 use std::sync::Arc;
@@ -78,17 +78,6 @@ impl Call {
 
     pub async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let reply = self.submit_unless_fenced(None, command, body).await;
-        reply.map_err(|failure| of_failure(&failure, Kind::Change))
-    }
-
-    /// As [`Call::submit_with`], but only in this session: the holder of a lock must not write after it has lost the
-    /// lock.
-    pub async fn submit_within(&self, session: SessionId, command: Command, body: Bytes) -> Result<Reply, Errno> {
-        self.check_inherited_losses().await.or(Err(Errno::EIO))?;
-        let reply = self.proxy().submit_within(session, self.credentials, command, body, self.deadline).await;
-        if reply == Err(Failure::Refused(Refusal::SessionEnded)) {
-            self.note_harm(Harm::LostLock);
-        }
         reply.map_err(|failure| of_failure(&failure, Kind::Change))
     }
 

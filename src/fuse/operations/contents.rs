@@ -95,7 +95,7 @@ impl Call {
         page_read: Option<PageRead>,
     ) -> Result<Bytes, Errno> {
         let Position { ino, offset } = from;
-        self.lock_session(ino, handle).await?;
+        self.may_read(ino, handle).await?;
         if page_read.is_some() {
             self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         }
@@ -130,8 +130,7 @@ impl Call {
             None => Purpose::Unknown,
             Some(handle) if handle & READS_PAGES == 0 => Purpose::SeekEnd,
             Some(handle) => {
-                // A handle that has lost its locks must not read cached pages either.
-                self.lock_session(ino, handle).await?;
+                self.may_read(ino, handle).await?;
                 Purpose::ReadPages
             }
         };
@@ -270,19 +269,8 @@ impl Call {
     /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.
     async fn change(&self, ino: Ino, handle: Option<u64>, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let Some(handle) = handle else { return self.submit_with(command, body).await };
-        self.check_worker(ino, handle).await?;
-        let lock_session = self.lock_session(ino, handle).await?;
-        self.handles().note_written(ino);
-        let changed = match lock_session {
-            Some(session) => {
-                self.check_caller(session, Some(ino)).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
-                self.submit_within(session, command, body).await
-            }
-            None => {
-                let reply = self.submit_unless_fenced(Some((ino, handle)), command, body).await;
-                reply.map_err(|failure| of_failure(&failure, Kind::Change))
-            }
-        };
+        let changed = self.submit_unless_fenced(Some((ino, handle)), command, body).await;
+        let changed = changed.map_err(|failure| of_failure(&failure, Kind::Change));
         changed.inspect_err(|errno| self.note_failed_handle(ino, handle, *errno))
     }
 

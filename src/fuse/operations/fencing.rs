@@ -15,6 +15,7 @@
 //! of its command need nothing here: a mount sends no command for a caller that was killed.
 
 use super::call::Call;
+use crate::abi::errno::{Kind, of_failure};
 use crate::callers::lineage::Lineage;
 use crate::fencing::holders::LocalHolder;
 use crate::fencing::losses::IDENTIFY_TIME;
@@ -46,41 +47,100 @@ impl From<Failure> for PagesError {
     }
 }
 
+/// The session in which a caller may make a change.
+#[derive(Clone, Copy)]
+pub(super) enum Permit {
+    /// No program of this mount holds a lock.
+    AnySession,
+    /// If this session ends, the caller may get a permit for the next one.
+    Session(SessionId),
+    /// The caller's handle has locks of this session.
+    SessionOfLocks(SessionId),
+}
+
+impl Permit {
+    pub(super) fn session(self) -> Option<SessionId> {
+        match self {
+            Permit::AnySession => None,
+            Permit::Session(session) | Permit::SessionOfLocks(session) => Some(session),
+        }
+    }
+}
+
 impl Call {
-    /// Submit a change, unless the caller has lost a lock. `through`: the file and the handle that it uses.
+    /// May this caller write? `through`: the file and the handle that it uses.
+    ///
+    /// A proxy that writes behind checks for lost changes itself, because a loss can happen while the change waits there.
+    pub(super) async fn may_write(&self, through: Option<(Ino, u64)>) -> Result<Permit, Failure> {
+        let fencing = &self.mounted.fencing;
+        self.check_inherited_losses().await?;
+        if let Some((ino, handle)) = through {
+            self.check_worker(ino, handle).await.or(Err(FENCED))?;
+            if let Some(session) = self.session_of_locks(ino, handle).await? {
+                self.check_caller(session, Some(ino)).await?;
+                return Ok(Permit::SessionOfLocks(session));
+            }
+        }
+        let (permit, lost) = if fencing.has_holders() {
+            let session = self.proxy().session(self.deadline).await?;
+            self.check_caller(session, None).await?;
+            (Permit::Session(session), fencing.lost_holders(session))
+        } else {
+            (Permit::AnySession, Vec::new())
+        };
+        if through.is_some_and(|(ino, handle)| fencing.open_files().is_fenced(ino, handle, &lost)) {
+            return Err(self.lost_lock());
+        }
+        Ok(permit)
+    }
+
+    /// A handle that has lost its locks must not read either.
+    pub(super) async fn may_read(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+        let session = self.session_of_locks(ino, handle).await;
+        session.map(drop).map_err(|failure| of_failure(&failure, Kind::Query))
+    }
+
+    /// Submit a change, if the caller [may write](Call::may_write).
     pub(super) async fn submit_unless_fenced(
         &self,
         through: Option<(Ino, u64)>,
         command: Command,
         body: Bytes,
     ) -> Result<Reply, Failure> {
-        self.check_inherited_losses().await?;
-        let check_handle = |lost: &[LocalHolder]| match through {
-            Some((ino, handle)) if self.mounted.fencing.open_files().is_fenced(ino, handle, lost) => {
-                self.note_harm(Harm::LostLock);
-                Err(FENCED)
-            }
-            _ => Ok(()),
-        };
-        if !self.mounted.fencing.has_holders() {
-            check_handle(&[])?;
-            return self.proxy().submit(self.credentials, command, body, self.deadline).await;
-        }
         loop {
-            let session = self.proxy().session(self.deadline).await?;
-            self.check_caller(session, None).await?;
-            check_handle(&self.mounted.fencing.lost_holders(session))?;
+            let permit = self.may_write(through).await?;
+            if let Some((ino, _)) = through {
+                self.handles().note_written(ino);
+            }
+            let Some(session) = permit.session() else {
+                return self.proxy().submit(self.credentials, command, body, self.deadline).await;
+            };
             let submitted =
                 self.proxy().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
-            match submitted.await {
-                Err(Failure::Refused(Refusal::SessionEnded)) if self.proxy().live_session() != session => {}
-                outcome => return outcome,
+            match (submitted.await, permit) {
+                (Err(Failure::Refused(Refusal::SessionEnded)), Permit::SessionOfLocks(_)) => {
+                    return Err(self.lost_lock());
+                }
+                (Err(Failure::Refused(Refusal::SessionEnded)), _) if self.proxy().live_session() != session => {}
+                (outcome, _) => return outcome,
             }
         }
     }
 
-    /// Fails if an earlier mount has lost changes of the caller. A proxy that writes behind checks that itself.
-    pub(super) async fn check_inherited_losses(&self) -> Result<(), Failure> {
+    /// The session in which locks were taken through this handle, if any. Fails if that session has ended.
+    async fn session_of_locks(&self, ino: Ino, handle: u64) -> Result<Option<SessionId>, Failure> {
+        let Some(taken_in) = self.mounted.locks.session(ino, handle) else { return Ok(None) };
+        let is_live = self.proxy().session(self.deadline).await? == taken_in;
+        if is_live { Ok(Some(taken_in)) } else { Err(self.lost_lock()) }
+    }
+
+    fn lost_lock(&self) -> Failure {
+        self.note_harm(Harm::LostLock);
+        FENCED
+    }
+
+    /// Fails if an earlier mount has lost changes of the caller.
+    async fn check_inherited_losses(&self) -> Result<(), Failure> {
         match self.mounted.fencing.losses() {
             Some(losses) if !self.mounted.writes_behind() && losses.has_lost(self.tid).await => Err(FENCED),
             _ => Ok(()),
@@ -108,7 +168,7 @@ impl Call {
     }
 
     /// Fails if the caller relies on a lock of an earlier session. `relocked`: it changes this file under a new lock.
-    pub(super) async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
+    async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
         let mut lost = self.mounted.fencing.lost_holders(session);
         lost.retain(|holder| Some(holder.ino) != relocked && self.mounted.locks.holds(holder.ino, holder.requester));
         if lost.is_empty() {
@@ -118,13 +178,12 @@ impl Call {
         let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::of_thread(tid), &lost, session);
         let found = self.inspect(self.deadline.min(Instant::now() + IDENTIFY_TIME), find).await;
         let Some(Ino(number)) = found.ok_or(FENCED)? else { return Ok(()) };
-        self.note_harm(Harm::LostLock);
         let message = format!(
             "process {tid} has lost its lock on inode {number}, so its changes fail until it closes that file; \
              restart the program"
         );
         self.mounted.warnings.warn("fenced", message);
-        Err(FENCED)
+        Err(self.lost_lock())
     }
 
     /// Record who may store in the pages of this file. `reader`: who reads pages now.

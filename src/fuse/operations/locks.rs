@@ -310,19 +310,6 @@ impl Call {
             }
         })
     }
-
-    /// The session in which locks were taken through this handle, if any. `EIO` if that session has ended.
-    pub async fn lock_session(&self, ino: Ino, handle: u64) -> Result<Option<SessionId>, Errno> {
-        let Some(taken_in) = self.mounted.locks.session(ino, handle) else { return Ok(None) };
-        let session = self.proxy().session(self.deadline).await;
-        match session.map_err(|failure| of_failure(&failure, Kind::Query))? {
-            session if session == taken_in => Ok(Some(session)),
-            _ => {
-                self.note_harm(Harm::LostLock);
-                Err(Errno::EIO)
-            }
-        }
-    }
 }
 
 /// The result of one attempt to get a lock.

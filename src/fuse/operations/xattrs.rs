@@ -129,8 +129,10 @@ impl Call {
     /// The sender of a change that takes several commands. Fails if the caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, Kind::Change);
-        let session = self.proxy().session(self.deadline).await.map_err(failed)?;
-        self.check_caller(session, None).await.map_err(failed)?;
+        let session = match self.may_write(None).await.map_err(failed)?.session() {
+            Some(session) => session,
+            None => self.proxy().session(self.deadline).await.map_err(failed)?,
+        };
         let timeout = self.deadline.saturating_duration_since(Instant::now());
         Ok(Sender { session, credentials: self.credentials, timeout })
     }
