@@ -44,6 +44,7 @@ pub use interface::activity::*;
 pub use interface::arguments::*;
 pub use interface::command::*;
 pub use interface::delegation::*;
+pub use interface::delivery::{Delivery, IfLate};
 pub use interface::event::*;
 pub use interface::loss::*;
 pub use interface::node::*;

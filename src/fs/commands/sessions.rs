@@ -121,12 +121,7 @@ impl State {
             // A queue has numbers of its own, and no replies.
             Command::Queued(_) => Err(Refusal::SessionEnded),
             _ if request.sequence < ended.first_outstanding => Err(Refusal::SessionEnded),
-            // What these have done has ended with the session. Their replies would say that it lasts.
-            Command::KeepAlive { .. }
-            | Command::Lock { .. }
-            | Command::CancelLock { .. }
-            | Command::MakeNameless { .. }
-            | Command::Stage { .. } => Err(Refusal::SessionEndedBefore),
+            _ if request.command.delivery().ends_with_session => Err(Refusal::SessionEndedBefore),
             _ => {
                 let kept = self.replies.get(&(request.session, request.sequence));
                 kept.cloned().unwrap_or(Err(Refusal::SessionEndedBefore))

@@ -1,5 +1,5 @@
 //! All that is known of a command without executing it. No field has a default, so that a new command compiles only when
-//! it has answered every question. Those of write-behind are in `queueing.rs`.
+//! it has answered every question. Those of write-behind are in `queueing.rs`, and those of sending in `delivery.rs`.
 
 use super::arguments::{AllocateMode, ExpiryChange, LockMode, RenameMode};
 use super::command::{Command, Queued, QueuedStep};

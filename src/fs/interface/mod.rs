@@ -5,6 +5,7 @@ pub mod activity;
 pub mod arguments;
 pub mod command;
 pub mod delegation;
+pub mod delivery;
 pub mod description;
 pub mod event;
 pub mod loss;

@@ -22,7 +22,7 @@ pub mod view;
 
 use bytes::Bytes;
 use keelfs_base::timing::{LEASED_REQUEST_TIME, RECALL_TIME_MIN, TRY_TIME};
-use keelfs_fs::{self as fs, Answer, Command, LogIndex, Query, Refusal};
+use keelfs_fs::{self as fs, Answer, LogIndex, Query, Refusal};
 use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
 use keelfs_protocol::links::{Lane, Links, To};
 use keelfs_protocol::*;
@@ -300,15 +300,7 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
-        // These harm nobody if they are late, and must not wait for a barrier.
-        let is_harmless = matches!(
-            request.command,
-            Command::OpenSession { .. }
-                | Command::RegisterMount(_)
-                | Command::KeepAlive { .. }
-                | Command::CloseSession
-                | Command::Barrier
-        );
+        let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let heard = || self.inner.links.heard.lock().filter(|_| !is_harmless);
         let submit = |wait_ms| (Submit { request: request.clone(), wait_ms }, heard());
         let Answered { response, body, uncertain, .. } = self.call(None, Repeat::Yes, submit, body, deadline).await?;

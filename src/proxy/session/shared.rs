@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_base::uptime::since_boot;
-use keelfs_fs::{Command, Credentials, Ino, Query, Refusal, Reply, SessionId};
+use keelfs_fs::{Command, Credentials, IfLate, Ino, Query, Refusal, Reply, SessionId};
 use keelfs_protocol::{Executed, Failure, Freshness, check_body};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -116,12 +116,7 @@ impl Shared {
             Ok(Executed { outcome: Err(Refusal::NoSpace), uncertain: true }) => Err(Failure::Unknown),
             // So does this refusal for a limited key, if an earlier try has removed a directory of the transaction, or
             // if the file has left the key's directory since. The caller of a compare-and-swap would repeat its update.
-            Ok(Executed { outcome: Err(Refusal::NoSuchInode), uncertain: true })
-                if matches!(
-                    command,
-                    Command::Transaction(_) | Command::Replace { .. } | Command::ReplaceStaged { .. }
-                ) =>
-            {
+            Ok(Executed { outcome: Err(Refusal::NoSuchInode), uncertain: true }) if command.delivery().is_swap => {
                 Err(Failure::Unknown)
             }
             // The first copy of the request may have been executed.
@@ -142,8 +137,6 @@ impl Shared {
     }
 }
 
-/// Whether an earlier command of the same program would undo this one if it were executed later. For example, an unlock
-/// whose caller has given up would release a lock that the program has acquired since.
 pub(crate) fn is_about_locks(command: &Command) -> bool {
-    matches!(command, Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. })
+    command.delivery().if_late == IfLate::UndoesLocks
 }

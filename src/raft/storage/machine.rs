@@ -251,12 +251,8 @@ async fn free_later(state: State) -> io::Result<()> {
 /// The session whose kernel raises the events of this entry itself. It knows nothing of what an attribute has done.
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return SessionId(0) };
-    match &proposal.stamped.request {
-        Request {
-            command: Command::Replace { .. } | Command::ReplaceStaged { .. } | Command::Transaction(_), ..
-        } => SessionId(0),
-        request => request.session,
-    }
+    let Request { command, session, .. } = &proposal.stamped.request;
+    if command.delivery().is_swap { SessionId(0) } else { *session }
 }
 
 /// The newest snapshot of this log. `None`: there is none.
