@@ -65,6 +65,9 @@ pub enum TryError {
     /// Not done, although the cluster may have a majority. Another node may answer.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
+    /// Not done: the caller may have given the command up. Only the leader has this error.
+    #[error("the command is late")]
+    Late,
 }
 
 /// Why one node cannot answer. The cause does not travel: the response is that for [`TryError::NoMajority`], after

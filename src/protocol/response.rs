@@ -11,11 +11,9 @@ use keelfs_base::limits::FRAME_HEADER_BYTES_MAX;
 use keelfs_fs::{self as fs, Answer, ClusterTime, Ino, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Message, NodeId};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-
-/// The body of a response that stands for [`TryError::Borrowed`].
-const BORROWED: &[u8] = b"inode borrowed";
 
 /// The response of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,17 +71,10 @@ pub enum Submitted {
 impl Response {
     /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure,
     /// because it would be too large at every node.
-    ///
-    /// What earlier releases cannot decode travels in the body, beside the older response that is most like it.
     pub fn message(&self, body: Bytes) -> Message {
-        let borrowed = Bytes::from_static(BORROWED);
-        match self {
-            Response::Failed(Failure::Borrowed) => Response::Failed(Failure::NoMajority).encode(borrowed),
-            Response::Submitted(Submitted::Borrowed) => Response::Submitted(Submitted::NotProposed).encode(borrowed),
-            Response::Receipt(Ok(receipt)) => {
-                self.encode(codec::encode("time", &receipt.answered).unwrap_or_default().into())
-            }
-            _ => self.encode(body),
+        match self.disguised() {
+            Some((older, body)) => older.encode(body),
+            None => self.encode(body),
         }
     }
 
@@ -100,16 +91,8 @@ impl Response {
     }
 
     pub fn from_message(message: &Message) -> Result<Response, CodecError> {
-        let is_borrowed = message.body == BORROWED;
-        Ok(match decode("response", message, KIND_RESPONSE)? {
-            Response::Failed(Failure::NoMajority) if is_borrowed => Response::Failed(Failure::Borrowed),
-            Response::Submitted(Submitted::NotProposed) if is_borrowed => Response::Submitted(Submitted::Borrowed),
-            Response::Receipt(Ok(mut receipt)) => {
-                receipt.answered = codec::decode("time", &message.body).unwrap_or(None);
-                Response::Receipt(Ok(receipt))
-            }
-            response => response,
-        })
+        let older: Response = decode("response", message, KIND_RESPONSE)?;
+        Ok(older.exact(&message.body))
     }
 
     /// Once all nodes know timely requests, the body of the response to a command is a committed cluster time.
@@ -137,6 +120,8 @@ impl From<TryError> for Response {
     fn from(error: TryError) -> Response {
         match error {
             TryError::NotLeader { leader } => Response::NotLeader { leader },
+            // Clients of all releases then try again, with the time in this response.
+            TryError::Late => Response::NotLeader { leader: None },
             TryError::NoMajority => Response::Failed(Failure::NoMajority),
             TryError::Unavailable(cause) => {
                 tracing::debug!("cannot answer a request: {cause}");
@@ -148,5 +133,45 @@ impl From<TryError> for Response {
             TryError::Unreadable { why } => Response::Failed(Failure::Damaged(why)),
             TryError::Stopped { why } => Response::Failed(Failure::Stopped(why)),
         }
+    }
+}
+
+/// What earlier releases cannot decode travels in the body, beside the older response that is most like it. Otherwise
+/// their clients would send a command again and again.
+impl Response {
+    const BORROWED: &[u8] = b"inode borrowed";
+    const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
+
+    /// `None`: all releases know this response.
+    pub(crate) fn disguised(&self) -> Option<(Cow<'_, Response>, Bytes)> {
+        let (older, body) = match *self {
+            Response::Failed(Failure::Borrowed) => (Response::Failed(Failure::NoMajority), Self::BORROWED),
+            Response::Submitted(Submitted::Borrowed) => (Response::Submitted(Submitted::NotProposed), Self::BORROWED),
+            Response::Submitted(Submitted::Outcome { outcome: Err(Refusal::QuotaExceeded), uncertain }) => {
+                let outcome = Err(Refusal::NoSpace);
+                (Response::Submitted(Submitted::Outcome { outcome, uncertain }), Self::QUOTA_EXCEEDED)
+            }
+            Response::Receipt(Ok(ref receipt)) => {
+                let time = codec::encode("time", &receipt.answered).unwrap_or_default();
+                return Some((Cow::Borrowed(self), time.into()));
+            }
+            _ => return None,
+        };
+        Some((Cow::Owned(older), Bytes::from_static(body)))
+    }
+
+    pub(crate) fn exact(mut self, body: &Bytes) -> Response {
+        match (&mut self, &body[..]) {
+            (Response::Failed(failure @ Failure::NoMajority), Self::BORROWED) => *failure = Failure::Borrowed,
+            (Response::Submitted(submitted @ Submitted::NotProposed), Self::BORROWED) => {
+                *submitted = Submitted::Borrowed
+            }
+            (Response::Submitted(Submitted::Outcome { outcome: Err(refusal), .. }), Self::QUOTA_EXCEEDED) => {
+                *refusal = Refusal::QuotaExceeded;
+            }
+            (Response::Receipt(Ok(receipt)), _) => receipt.answered = codec::decode("time", body).unwrap_or(None),
+            _ => {}
+        }
+        self
     }
 }

@@ -7,9 +7,6 @@ use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 
-/// The body of the response to [`Submit`] if the refusal is `QuotaExceeded`.
-const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
-
 /// The refusal of a late command that comes again without its body, if the leader no longer has that body. All releases
 /// send this value. No program sees it, because the client then sends the body again.
 pub const BODY_DROPPED: Refusal = Refusal::Invalid;
@@ -23,24 +20,18 @@ pub struct Executed {
     pub uncertain: bool,
 }
 
+// Released names. A response translates itself when it is encoded and decoded.
+#[doc(hidden)]
 impl Executed {
-    /// Clients of earlier releases cannot decode a new refusal, and would send the command again and again. They get
-    /// the older refusal that is most like it. Newer clients find the exact one in the body of the response.
     pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
-        match outcome {
-            Err(Refusal::QuotaExceeded) => {
-                let outcome = Err(Refusal::NoSpace);
-                (Executed { outcome, uncertain: false }, Bytes::from_static(QUOTA_EXCEEDED))
-            }
-            outcome => (Executed { outcome, uncertain: false }, Bytes::new()),
-        }
+        let executed = Executed { outcome, uncertain: false };
+        let response = Submit::to_response(Ok(executed.clone()));
+        let Some((older, body)) = response.disguised() else { return (executed, Bytes::new()) };
+        (Submit::from_response(older.into_owned()).unwrap_or(executed), body)
     }
 
-    pub fn with_exact_refusal(mut self, body: &Bytes) -> Executed {
-        if self.outcome == Err(Refusal::NoSpace) && body == QUOTA_EXCEEDED {
-            self.outcome = Err(Refusal::QuotaExceeded);
-        }
-        self
+    pub fn with_exact_refusal(self, body: &Bytes) -> Executed {
+        Submit::from_response(Submit::to_response(Ok(self.clone())).exact(body)).unwrap_or(self)
     }
 }
 
@@ -60,7 +51,9 @@ impl Call for Submit {
     fn to_response(result: Result<Executed, TryError>) -> Response {
         Response::Submitted(match result {
             Ok(Executed { outcome, uncertain }) => Submitted::Outcome { outcome, uncertain },
-            Err(TryError::NotLeader { .. } | TryError::NoMajority | TryError::Unavailable(_)) => Submitted::NotProposed,
+            Err(TryError::NotLeader { .. } | TryError::Late | TryError::NoMajority | TryError::Unavailable(_)) => {
+                Submitted::NotProposed
+            }
             Err(TryError::Stopped { why }) => Submitted::Stopped(why),
             Err(TryError::Borrowed) => Submitted::Borrowed,
             Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {

@@ -199,10 +199,7 @@ impl Server {
 
     async fn respond_to_submit(&self, submit: Submit, body: Bytes, heard: Option<ClusterTime>) -> (Response, Bytes) {
         let tried = self.submit(submit.request, body, heard, deadline(submit.wait_ms)).await;
-        match tried.map(Executed::for_all_releases) {
-            Ok((executed, refusal)) if !refusal.is_empty() => (respond::<Submit>(Ok(executed)), refusal),
-            result => (respond::<Submit>(result.map(|(executed, _)| executed)), self.time()),
-        }
+        (respond::<Submit>(tried.map(|outcome| Executed { outcome, uncertain: false })), self.time())
     }
 
     async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {

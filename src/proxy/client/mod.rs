@@ -303,8 +303,8 @@ impl Client {
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let heard = || self.inner.links.heard.lock().filter(|_| !is_harmless);
         let submit = |wait_ms| (Submit { request: request.clone(), wait_ms }, heard());
-        let Answered { response, body, uncertain, .. } = self.call(None, Repeat::Yes, submit, body, deadline).await?;
-        let Executed { outcome, uncertain: so_far } = response.with_exact_refusal(&body);
+        let Answered { response, uncertain, .. } = self.call(None, Repeat::Yes, submit, body, deadline).await?;
+        let Executed { outcome, uncertain: so_far } = response;
         Ok(Executed { outcome, uncertain: uncertain || so_far })
     }
 
@@ -467,7 +467,7 @@ impl Client {
                     continue;
                 }
                 Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::At(address)),
-                Err(TryError::NotLeader { leader: None }) => {}
+                Err(TryError::NotLeader { leader: None } | TryError::Late) => {}
                 Err(TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. }) => match &target {
                     Route::Here(server) => redirect = server.data_node().map(Route::At),
                     Route::At(_) => self.leave(&target),

@@ -127,7 +127,7 @@ impl Replica {
         self.begin_time(leader).await?;
         if heard.is_some_and(|heard| !self.barrier.admits(leader.term, self.state().cluster_time(), heard)) {
             self.late_bodies.keep(&request, body);
-            return Err(TryError::NotLeader { leader: None });
+            return Err(TryError::Late);
         }
         let proposal = self.stamp(leader, request, &encoded, body);
         let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };

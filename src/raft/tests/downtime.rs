@@ -55,6 +55,6 @@ async fn a_command_is_late_also_if_no_entry_was_made_meanwhile() {
     tokio::time::sleep(Duration::from_nanos(keelfs_base::timing::COMMAND_AGE_NS_MAX) + Duration::from_secs(1)).await;
     let request = cluster.request(Command::Append { ino, length: 4 });
     let propose = |heard| leader.propose_unless_late(request.clone(), body(1, 4), Some(heard));
-    assert_eq!(propose(heard).await, Err(TryError::NotLeader { leader: None }));
+    assert_eq!(propose(heard).await, Err(TryError::Late));
     propose(leader.state().cluster_time()).await.unwrap().unwrap();
 }
