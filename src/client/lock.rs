@@ -379,7 +379,7 @@ impl Lock {
     /// Keep the changes that the holder has given up from taking effect under the next one. If that fails, the lock is
     /// not released but expires, which has the same effect.
     pub(crate) async fn refuse_late_changes(&self) {
-        if let Err(Failure::NoMajority | Failure::Unknown) =
+        if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) =
             self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await
         {
             self.holder.client.proxy.abandon();

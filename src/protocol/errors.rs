@@ -26,9 +26,9 @@ pub enum Failure {
     /// The cluster works, but a client that writes behind has not returned an inode. A command will not be executed.
     #[error("it is delegated to a mount with write-behind, which has not returned it in time: nothing was changed")]
     Borrowed,
-    /// This client writes behind, and the call has waited for its queue. A command will not be executed. No node sends
-    /// this failure.
-    #[error("the cluster has not confirmed the queue of write-behind in time: this call has changed nothing")]
+    /// The call has waited behind earlier changes of this client, which are queued or in flight. A command will not be
+    /// executed. No node sends this failure.
+    #[error("the cluster has not confirmed this client's earlier changes in time: this call has changed nothing")]
     Backlog,
 }
 

@@ -65,7 +65,7 @@ async fn report(proxy: Weak<Shared>, session: SessionId, changes: u32) {
         let deadline = Instant::now() + REPORT_TIME;
         let command = Command::ReportLoss { session, changes };
         match shared.submit(None, Credentials::default(), command, Bytes::new(), deadline).await {
-            Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown) => {
+            Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) => {
                 tokio::time::sleep_until(deadline.into()).await
             }
             _ => return,

@@ -62,7 +62,7 @@ impl Shared {
             check_body(&command, &body)?;
             // Wait for space among the commands in flight.
             let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
-            let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::NoMajority) };
+            let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::Backlog) };
             let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
             match in_session().await? {
                 Some(reply) => Ok(reply),
@@ -87,7 +87,7 @@ impl Shared {
         if is_about_locks(command) {
             session.pass_unknown(deadline).await.ok_or(Failure::NoMajority)?;
         }
-        let ticket = session.begin(deadline).await.ok_or(Failure::NoMajority)?;
+        let ticket = session.begin(deadline).await.ok_or(Failure::Backlog)?;
         let request = ticket.request(credentials, command.clone());
         let change = self.cache.get().map(|cache| cache.begin_change(&request));
         let sent = since_boot();
