@@ -3,6 +3,8 @@
 //!
 //! Without a service manager that wants them (`NOTIFY_SOCKET`), nothing is sent. A message that cannot be sent is
 //! logged: the node works without it.
+//!
+//! The crate `sd-notify` 0.5 does not fit: it cannot reach an abstract socket, and sends without a time limit.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::ffi::OsStr;
