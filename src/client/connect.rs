@@ -132,5 +132,5 @@ pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
 /// The keys in that [directory](keys_directory).
 pub fn load_keys(named: Option<&Path>) -> Result<Option<Keys>> {
     let keys = keys_directory(named)?.map(|dir| Keys::load(&dir)).transpose();
-    keys.map_err(|why| Error::new(ErrorKind::PermissionDenied, why.to_string()))
+    keys.map_err(|why| Error::denied(&why, why.date_error()))
 }

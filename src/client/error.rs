@@ -1,6 +1,7 @@
 //! The error of all operations.
 
 use crate::fs::{Refusal, Shortage};
+use crate::net::DateError;
 use crate::proxy::{Failure, NoAddress};
 use std::{fmt, io};
 
@@ -18,6 +19,7 @@ pub struct Error {
     why: String,
     /// The cluster has refused or failed a call.
     is_of_call: bool,
+    pub(crate) date_error: Option<DateError>,
 }
 
 /// The kinds of errors that a program may want to tell apart.
@@ -82,11 +84,16 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, why: impl Into<String>) -> Error {
-        Error { kind, what: String::new(), why: why.into(), is_of_call: false }
+        Error { kind, what: String::new(), why: why.into(), is_of_call: false, date_error: None }
     }
 
     pub(crate) fn other(why: impl Into<String>) -> Error {
         Error::new(ErrorKind::Other, why)
+    }
+
+    /// A certificate cannot be used, or was refused.
+    pub(crate) fn denied(why: &dyn fmt::Display, date_error: Option<DateError>) -> Error {
+        Error { date_error, ..Error::new(ErrorKind::PermissionDenied, why.to_string()) }
     }
 
     /// The error of a call that the cluster refused or did not complete.

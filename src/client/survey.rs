@@ -53,7 +53,7 @@ pub async fn choose_cluster(
                 }));
             }
             _ if survey.has_silent => return Ok(None),
-            (None, Some(why)) => return Err(Error::new(ErrorKind::PermissionDenied, why.to_string())),
+            (None, Some(why)) => return Err(Error::denied(why, why.date_error())),
             // The last attempt needs time for a response.
             _ if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(no_response(nodes)),
             _ => tokio::time::sleep(RETRY_INTERVAL).await,
@@ -92,7 +92,7 @@ impl Survey {
                     survey.clusters.entry(status.cluster).or_default().push(node);
                     deadline = deadline.min(begun + 2 * begun.elapsed() + OTHERS_TIME);
                 }
-                Err(why @ NetError::Handshake { .. }) => survey.refusal = Some(why),
+                Err(why) if why.is_failed_handshake() => survey.refusal = Some(why),
                 Err(why) => survey.has_silent |= !why.nothing_listens(),
             }
         }

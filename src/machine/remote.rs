@@ -107,7 +107,7 @@ impl Remote {
         let tree = self.tree().await?;
         let mut result = work(&tree).await;
         if let Err(ExitError { message, .. }) = &mut result
-            && message.contains(&Refusal::NoSpace.to_string())
+            && tree.proxy.has_met_full_disks()
             && let Some(advice) = tree.space_in_snapshots().await
         {
             *message += &format!("; {advice}");
@@ -123,8 +123,12 @@ impl Remote {
         self.with_tree(work).await
     }
 
-    /// [Choose the cluster](choose_cluster). From then on, only that one is used.
     pub async fn check_access(&self) -> ExitResult {
+        Ok(self.choose_cluster().await?)
+    }
+
+    /// [Choose the cluster](choose_cluster). From then on, only that one is used.
+    pub async fn choose_cluster(&self) -> client::Result {
         if self.found.get().is_none()
             && let Some(Chosen { cluster, client, warning }) =
                 choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?

@@ -9,6 +9,7 @@ use super::identity::{AdmissionCheck, Identity, NodeId};
 use super::keys::Peer;
 use super::message::{KIND_REFUSED, KIND_REJECTED, Message, NOTHING_LISTENS, NetError, Purpose};
 use super::tls;
+use super::tls_error::DateError;
 use super::wire::{self, Wire};
 use super::writer::Writer;
 use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
@@ -194,7 +195,7 @@ impl Inner {
         let mut failures = self.failures.lock();
         failures.count += 1;
         failures.last = Some(why.clone());
-        let is_refusal = matches!(why, NetError::Handshake { .. });
+        let is_refusal = why.is_failed_handshake();
         let pause = REFUSED_PAUSE.saturating_mul(1 << failures.refusals.min(16)).min(REFUSED_PAUSE_MAX);
         failures.retry_at = is_refusal.then(|| Instant::now() + pause);
         failures.refusals = if is_refusal { failures.refusals + 1 } else { 0 };
@@ -247,6 +248,9 @@ impl Inner {
 }
 
 fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
+    if let Some(&why) = error.get_ref().and_then(|inner| inner.downcast_ref::<DateError>()) {
+        return NetError::CertificateDate { address, why };
+    }
     match error.kind() {
         // A process responded, but refused the handshake or speaks another protocol. The kernel denies for a firewall.
         ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::Unsupported

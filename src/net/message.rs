@@ -1,5 +1,6 @@
 //! Messages, what links are for, and why a call can fail.
 
+use super::tls_error::DateError;
 use bytes::Bytes;
 use std::net::SocketAddr;
 
@@ -64,6 +65,8 @@ pub enum NetError {
     Refused { address: SocketAddr, why: String },
     #[error("{what}: {length} bytes exceed the limit of {limit}")]
     TooLarge { what: &'static str, length: usize, limit: usize },
+    #[error("handshake with {address} failed: {why}")]
+    CertificateDate { address: SocketAddr, why: DateError },
 }
 
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
@@ -79,6 +82,15 @@ impl NetError {
         matches!(self, NetError::Connect { why, .. } if why == NOTHING_LISTENS)
     }
 
+    /// A process listens there, but one end does not accept the other.
+    pub fn is_failed_handshake(&self) -> bool {
+        matches!(self, NetError::Handshake { .. } | NetError::CertificateDate { .. })
+    }
+
+    pub fn date_error(&self) -> Option<DateError> {
+        if let NetError::CertificateDate { why, .. } = self { Some(*why) } else { None }
+    }
+
     /// The node belongs to a cluster that has [replaced](super::lineage) the caller's cluster.
     pub fn is_superseded(&self) -> bool {
         matches!(self, NetError::Handshake { why, .. } if why.starts_with(SUPERSEDED))
@@ -87,7 +99,10 @@ impl NetError {
     /// `false`: the message was certainly not handled. `true`: the outcome is unknown.
     pub fn may_have_arrived(&self) -> bool {
         match self {
-            NetError::Connect { .. } | NetError::Handshake { .. } | NetError::TooLarge { .. } => false,
+            NetError::Connect { .. }
+            | NetError::Handshake { .. }
+            | NetError::CertificateDate { .. }
+            | NetError::TooLarge { .. } => false,
             NetError::Broken { .. } | NetError::Timeout { .. } | NetError::Refused { .. } => true,
         }
     }

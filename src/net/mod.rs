@@ -58,7 +58,7 @@ pub use link::Link;
 pub use message::{Message, NetError, Purpose};
 pub use reach::{answer_at, is_hopeless, reaches};
 pub use server::{Handler, Server};
-pub use tls_error::{depends_on_clock, has_expired, is_revocation};
+pub use tls_error::{DateError, depends_on_clock, has_expired, is_revocation};
 pub use wire::{Dialer, Listener, Wire, dial_through, listen};
 
 // Released names.

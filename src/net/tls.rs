@@ -8,7 +8,7 @@
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, Peer, Role};
 use super::message::Message;
-use super::tls_error::{NEW_KEYS, REVOKED, describe};
+use super::tls_error::{DateError, NEW_KEYS, REVOKED, describe};
 use super::wire::Wire;
 use rustls::Error as TlsError;
 use std::io::{Error, ErrorKind, Result};
@@ -89,9 +89,10 @@ fn halves(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wire 
 
 /// Turn a TLS failure into a refusal with a readable reason; other errors stay as they are.
 pub(super) fn described(error: Error) -> Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) {
-        Some(why) => refused(describe(why)),
-        None => error,
+    let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) else { return error };
+    match DateError::of(why) {
+        Some(why) => Error::new(ErrorKind::PermissionDenied, why),
+        None => refused(describe(why)),
     }
 }
 

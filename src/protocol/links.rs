@@ -136,8 +136,12 @@ impl Links {
                 Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
                 Err(error) => {
                     // Waiting does not help, and the programs on a mount get only an error number.
-                    if let (NetError::Handshake { why, .. }, None) = (&error, self.own.node) {
-                        self.refusals.warn(why, &error);
+                    if self.own.node.is_none() {
+                        match &error {
+                            NetError::Handshake { why, .. } => self.refusals.warn(why, &error),
+                            NetError::CertificateDate { .. } => self.refusals.warn("date", &error),
+                            _ => {}
+                        }
                     }
                     Err(lost(&error))
                 }

@@ -224,6 +224,11 @@ impl Proxy {
         self.shared.cache.get().is_some_and(|cache| cache.has_lease())
     }
 
+    /// Whether a command of this proxy was ever refused with [`Refusal::NoSpace`].
+    pub fn has_met_full_disks(&self) -> bool {
+        self.shared.has_met_full_disks.load(Relaxed)
+    }
+
     /// From now on, a command returns only when [`Proxy::peek`] shows it.
     pub fn peek_own_changes(&self) {
         self.shared.peeks_own_changes.store(true, Relaxed);

@@ -14,7 +14,7 @@ use crate::machine::host::export::Export;
 use crate::machine::process::oom;
 use crate::machine::remote::Remote;
 use crate::net::keys::reload_on_sighup;
-use crate::net::{Keys, depends_on_clock, has_expired};
+use crate::net::{DateError, Keys};
 use crate::node::signals::Signals;
 use crate::proxy::{Failure, Freshness, Proxy, ask};
 use parking_lot::Mutex;
@@ -162,7 +162,7 @@ async fn wait_for_keys(
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     loop {
         match client::load_keys(request.keys) {
-            Err(why) if depends_on_clock(&why.to_string()) => waiting.report(why.into(), parent)?,
+            Err(why) if why.date_error.is_some() => waiting.report(why.into(), parent)?,
             loaded => return Ok(loaded?),
         }
         waiting.pause(parent).await?;
@@ -184,7 +184,7 @@ async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
 /// Check that the cluster could be mounted, without mounting it.
 pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOptions) -> ExitResult {
     let keys = client::load_keys(request.keys)?;
-    Cluster { request, keys, dir, freshness: options.freshness }.connect().await.map(drop)
+    Cluster { request, keys, dir, freshness: options.freshness }.connect().await.map(drop).map_err(|failed| failed.why)
 }
 
 /// How long to wait for the cluster.
@@ -212,6 +212,23 @@ impl Limits {
 }
 
 /// The attempts to mount so far.
+struct FailedAttempt {
+    why: ExitError,
+    date_error: Option<DateError>,
+}
+
+impl From<client::Error> for FailedAttempt {
+    fn from(error: client::Error) -> FailedAttempt {
+        FailedAttempt { date_error: error.date_error, why: error.into() }
+    }
+}
+
+impl From<ExitError> for FailedAttempt {
+    fn from(why: ExitError) -> FailedAttempt {
+        FailedAttempt { why, date_error: None }
+    }
+}
+
 struct Waiting<'a> {
     dir: &'a Path,
     limits: Limits,
@@ -226,11 +243,12 @@ impl Waiting<'_> {
     }
 
     /// An attempt has failed. Each reason is reported once. Returns the error if no attempt may follow.
-    fn report(&mut self, why: ExitError, parent: &Parent) -> ExitResult {
-        let is_about_clock = depends_on_clock(&why.message);
+    fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
+        let is_about_clock = date_error.is_some();
+        let has_expired = date_error == Some(DateError::Expired);
         // A user who waits for the mount must learn at once that the keys have expired.
         let is_attended = self.limits.foreground == Duration::MAX && self.limits.total <= Some(FOREGROUND_TIMEOUT);
-        let may_pass = (is_about_clock && !(is_attended && has_expired(&why.message))) || why.exit == Exit::Unavailable;
+        let may_pass = (is_about_clock && !(is_attended && has_expired)) || why.exit == Exit::Unavailable;
         let is_over = |total| !may_pass || self.started.elapsed() + self.delay > total;
         if self.limits.total.is_some_and(is_over) {
             return Err(why);
@@ -309,10 +327,16 @@ impl Cluster<'_> {
         remote.proxy(&format!("mount {}", self.dir.display()))
     }
 
-    /// One attempt. If another process waits for the mount, a majority must respond too, so that the mount is usable.
-    async fn connect(&self) -> ExitResult<MountedTree> {
+    /// One attempt.
+    async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
+        let remote = self.look_up().await?;
+        remote.choose_cluster().await?;
+        Ok(self.find_tree(remote.pinned().await?).await?)
+    }
+
+    /// If another process waits for the mount, a majority must respond too, so that the mount is usable.
+    async fn find_tree(&self, remote: Remote) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
-        let remote = self.look_up().await?.pinned().await?;
         let (proxy, cluster) = (self.proxy(&remote), remote.cluster().await?);
         if path == "/" && !self.request.parent_waits && !self.request.at_once {
             return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });

@@ -8,7 +8,7 @@ use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::mount::beside_node::{self, NodeMount};
 use crate::machine::mount::points::{self, is_usable};
 use crate::machine::process::runtime::block_on_one_thread;
-use crate::net::{Keys, depends_on_clock, has_expired, keys};
+use crate::net::{DateError, Keys, keys};
 use crate::node::signals::Signals;
 use crate::node::{Claim, DataDirectory, NodeOptions, notify};
 use crate::proxy::Proxy;
@@ -80,10 +80,10 @@ pub fn run_node(
 /// Expired keys cannot be told from a clock that is far ahead. Under systemd, which would never start the node again,
 /// the node waits for either to be corrected. Anybody else gets the error at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
-    let is_worth_waiting = |why: &str| depends_on_clock(why) && (notify::is_wanted() || !has_expired(why));
+    let is_worth_waiting = |why| notify::is_wanted() || why != DateError::Expired;
     let mut why = match Keys::load(directory) {
         Ok(keys) => return Ok(keys),
-        Err(why) if is_worth_waiting(&why.to_string()) => why,
+        Err(why) if why.date_error().is_some_and(is_worth_waiting) => why,
         Err(why) => return Err(ExitError::new(Exit::Setup, why.to_string())),
     };
     // The first process of a container ignores signals unless it listens for them.

@@ -59,7 +59,7 @@ impl Authority {
         let all = certificates("the file", &read(path, Secret::No)?)?;
         let holder = |chain: &[CertificateDer]| {
             self.trust.check_file("the certificate", chain)?;
-            Subject::of(&chain[0]).ok_or_else(|| KeysError("it is neither a node's nor a client's".into()))
+            Subject::of(&chain[0]).ok_or_else(|| KeysError::new("it is neither a node's nor a client's".into()))
         };
         // A holder's certificate may be followed by those of its issuers.
         all.chunk_by(|_, next| Subject::of(next).is_none()).map(holder).collect()
@@ -199,7 +199,7 @@ pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> 
 }
 
 fn generate() -> Result<KeyPair> {
-    KeyPair::generate().map_err(|why| KeysError(format!("cannot generate a key: {why}")))
+    KeyPair::generate().map_err(|why| KeysError::new(format!("cannot generate a key: {why}")))
 }
 
 /// All authorities have the same name; their keys tell them apart.
@@ -212,7 +212,7 @@ fn authority() -> CertificateParams {
 
 fn leaf(role: Role, name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
     let mut params = named(&format!("keelfs {role}"), CERTIFICATE_TIME);
-    let text = |text: &str| text.try_into().map_err(|why| KeysError(format!("cannot name a {role}: {why}")));
+    let text = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));
     params.subject_alt_names = vec![SanType::DnsName(text(name)?)];
     if let Some(limit) = limit {
         params.subject_alt_names.push(SanType::URI(text(&limit.to_uri())?));

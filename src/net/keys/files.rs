@@ -1,5 +1,6 @@
 //! The files of a key directory: how they are read and written.
 
+use crate::tls_error::{DateError, describe};
 use keelfs_base::durable;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -20,17 +21,38 @@ pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Why keys cannot be used or made: which file, why, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct KeysError(pub(super) String);
+#[error("{message}")]
+pub struct KeysError {
+    message: String,
+    date_error: Option<DateError>,
+}
+
+impl KeysError {
+    pub(super) fn new(message: String) -> KeysError {
+        KeysError { message, date_error: None }
+    }
+
+    pub(super) fn of_tls(error: &rustls::Error) -> KeysError {
+        KeysError { message: describe(error), date_error: DateError::of(error) }
+    }
+
+    pub(super) fn prefixed(self, what: String) -> KeysError {
+        KeysError { message: format!("{what}: {}", self.message), ..self }
+    }
+
+    pub fn date_error(&self) -> Option<DateError> {
+        self.date_error
+    }
+}
 
 pub(super) type Result<T> = std::result::Result<T, KeysError>;
 
 pub(super) fn bad<T>(what: String) -> Result<T> {
-    Err(KeysError(what))
+    Err(KeysError::new(what))
 }
 
 pub(super) fn failed(what: &str, path: &Path, why: &dyn fmt::Display) -> KeysError {
-    KeysError(format!("cannot {what} {}: {why}", path.display()))
+    KeysError::new(format!("cannot {what} {}: {why}", path.display()))
 }
 
 /// The contents of the files of a key directory.

@@ -121,7 +121,8 @@ impl Keys {
     fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
-        let keys = Keys::new(&absolute, &texts).map_err(|why| failed("use the certificate in", directory, &why))?;
+        let keys = Keys::new(&absolute, &texts)
+            .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
         keys.learn_all(store::read(directory)?);
         keys.store.lock().saved = keys.ledger().digest(Scope::Revocations);
         Ok(keys)
@@ -158,14 +159,14 @@ impl Keys {
         let trust = Trust::parse(&texts.authority)?;
         let chain = certificates(CERTIFICATE, &texts.certificate)?;
         check_unencrypted(KEY, &texts.key)?;
-        let key =
-            PrivateKeyDer::from_pem_slice(&texts.key).map_err(|why| KeysError(format!("{KEY} holds no key: {why}")))?;
+        let key = PrivateKeyDer::from_pem_slice(&texts.key)
+            .map_err(|why| KeysError::new(format!("{KEY} holds no key: {why}")))?;
         trust.check_file(CERTIFICATE, &chain)?;
         let Some(holder) = Subject::of(&chain[0]) else {
             return bad(format!("{CERTIFICATE} is neither a node's nor a client's: see `keelfs keys --help`"));
         };
         let lists = SignedList::parse_all(texts.revoked.as_deref(), &trust.authorities)?;
-        let mismatch = |why: rustls::Error| KeysError(format!("{CERTIFICATE} and {KEY} do not match: {why}"));
+        let mismatch = |why: rustls::Error| KeysError::new(format!("{CERTIFICATE} and {KEY} do not match: {why}"));
         let provider = Arc::new(ring::default_provider());
         let client = client_config(provider.clone(), trust.roots.clone(), chain.clone(), key.clone_key());
         let server = server_config(provider, trust.verifier.clone(), chain.clone(), key);

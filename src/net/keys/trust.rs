@@ -23,7 +23,7 @@ pub(super) struct Trust {
 
 impl Trust {
     pub(super) fn parse(text: &[u8]) -> Result<Arc<Trust>> {
-        let unusable = |why: String| KeysError(format!("{AUTHORITY} cannot be used: {why}"));
+        let unusable = |why: String| KeysError::new(format!("{AUTHORITY} cannot be used: {why}"));
         let authorities = certificates(AUTHORITY, text)?;
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
@@ -39,12 +39,12 @@ impl Trust {
     pub(super) fn verify(&self, chain: &[CertificateDer], time: SystemTime) -> Result<()> {
         let time = UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default());
         let verified = self.verifier.verify_client_cert(&chain[0], &chain[1..], time);
-        verified.map(drop).map_err(|why| KeysError(describe(&why)))
+        verified.map(drop).map_err(|why| KeysError::of_tls(&why))
     }
 
     /// The same now. An error here names the file; a refusal by other processes would not.
     pub(super) fn check_file(&self, file: &str, chain: &[CertificateDer]) -> Result<()> {
-        self.verify(chain, SystemTime::now()).map_err(|why| KeysError(format!("{file} is not valid: {why}")))
+        self.verify(chain, SystemTime::now()).map_err(|why| why.prefixed(format!("{file} is not valid")))
     }
 
     /// The last second in which a certificate is valid.
@@ -55,7 +55,9 @@ impl Trust {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
                 Duration::from_secs(not_after.as_secs())
             }
-            Err(why) => return Err(KeysError(format!("cannot tell when the certificate expires: {}", describe(&why)))),
+            Err(why) => {
+                return Err(KeysError::new(format!("cannot tell when the certificate expires: {}", describe(&why))));
+            }
         };
         Ok(UNIX_EPOCH + last)
     }

@@ -56,7 +56,7 @@ async fn try_with(own: Identity, address: SocketAddr, purpose: Purpose) -> Resul
 
 fn expect_refused(result: Result<Message, NetError>, why: &str) {
     let error = result.unwrap_err();
-    assert!(matches!(error, NetError::Handshake { .. }) && error.to_string().contains(why), "{error}");
+    assert!(error.is_failed_handshake() && error.to_string().contains(why), "{error}");
 }
 
 #[tokio::test]

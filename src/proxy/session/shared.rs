@@ -37,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) peeks_own_changes: AtomicBool,
     /// The session may have come to hold something since its last renewal was sent.
     pub(crate) is_active: AtomicBool,
+    pub(crate) has_met_full_disks: AtomicBool,
     in_flight: Semaphore,
 }
 
@@ -46,7 +47,18 @@ impl Shared {
         let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let (open_files, peeks_own_changes) = (OnceLock::new(), AtomicBool::new(false));
         let is_active = AtomicBool::new(true);
-        Shared { client, current, opens, cache, asked, open_files, peeks_own_changes, is_active, in_flight }
+        Shared {
+            client,
+            current,
+            opens,
+            cache,
+            asked,
+            open_files,
+            peeks_own_changes,
+            is_active,
+            has_met_full_disks: AtomicBool::new(false),
+            in_flight,
+        }
     }
 
     #[inline(never)]
@@ -124,6 +136,9 @@ impl Shared {
             Ok(Executed { outcome, .. }) => outcome.map(Some).map_err(Failure::Refused),
             Err(failure) => Err(failure),
         };
+        if matches!(result, Err(Failure::Refused(Refusal::NoSpace))) {
+            self.has_met_full_disks.store(true, Relaxed);
+        }
         // Otherwise the command was executed, or certainly will not be.
         if !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_))) {
             ticket.settled();
