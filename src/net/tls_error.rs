@@ -3,7 +3,7 @@
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
 /// The remedy depends on who has the authority, so no single command fits.
-pub(super) const NEW_KEYS: &str = "for new keys, see --new-keys in `keelfs setup --help`";
+pub(super) const NEW_KEYS: &str = "for a new certificate, see --new-keys in `keelfs setup --help`";
 
 pub(super) const REVOKED: &str = "the caller's key was revoked";
 
@@ -45,12 +45,12 @@ pub(super) fn describe(error: &TlsError) -> String {
         return error.to_string();
     }
     match error {
-        TlsError::InvalidMessage(_) => "the other end does not speak TLS, but this one has keys (--tls): it is a node \
-                                        without keys, or a port of another protocol"
+        TlsError::InvalidMessage(_) => "the other end does not speak TLS, but this one does (--tls): it is a node \
+                                        without a certificate, or a port of another protocol"
             .into(),
         TlsError::NoCertificatesPresented => "the other end presented no certificate".into(),
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the certificate is not signed by the authority in ca.pem: it belongs to another cluster".into()
+            "the certificate is not signed by the CA in ca.pem: it belongs to another cluster".into()
         }
         TlsError::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
@@ -60,8 +60,7 @@ pub(super) fn describe(error: &TlsError) -> String {
         ) => "the certificate is that of a client".into(),
         TlsError::InvalidCertificate(why) => format!("the certificate is invalid: {why}"),
         TlsError::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-            "the other end does not trust the authority that signed our certificate: we have keys of another cluster"
-                .into()
+            "the other end does not trust the CA that signed our certificate: it is from another cluster".into()
         }
         TlsError::AlertReceived(why) => format!("the other end did not accept our certificate ({why:?})"),
         other => other.to_string(),

@@ -255,7 +255,7 @@ impl Waiting<'_> {
         }
         if self.reported != why.message {
             self.reported = why.message;
-            let awaited = if is_about_clock { "the clock or for new keys" } else { "its cluster" };
+            let awaited = if is_about_clock { "the clock or a new certificate" } else { "its cluster" };
             tracing::warn!("{} waits for {awaited}: {}", self.dir.display(), self.reported);
             parent.waiting(&self.reported)?;
         }

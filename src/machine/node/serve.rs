@@ -97,7 +97,7 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
     let mut reported = None;
     loop {
         if reported.as_ref() != Some(&why) {
-            let status = format!("waiting for the clock or for new keys: {why}");
+            let status = format!("waiting for the clock or a new certificate: {why}");
             tracing::warn!("{status}");
             notify::status(&status);
             reported = Some(why);

@@ -109,10 +109,10 @@ async fn keys_of_another_cluster_are_refused_by_both_ends() {
     {
         // The caller does not trust the server …
         let foreign = || with(Some(files.keys(which)), node);
-        expect_refused(try_with(foreign(), address, purpose).await, "not signed by the authority in ca.pem");
+        expect_refused(try_with(foreign(), address, purpose).await, "not signed by the CA in ca.pem");
         // … and if it does, the server does not trust the caller.
         files.trust(which, "ours");
-        expect_refused(try_with(foreign(), address, purpose).await, "we have keys of another cluster");
+        expect_refused(try_with(foreign(), address, purpose).await, "it is from another cluster");
     }
     try_with(with(Some(files.keys("ours/node")), Some(2)), address, Purpose::Append).await.unwrap();
 }
@@ -179,7 +179,7 @@ fn keys_that_others_could_have_read_or_that_do_not_match_are_refused() {
     let error = issue(&files.at("theirs"), &node, Role::Node).unwrap_err().to_string();
     assert!(error.contains("already exists"), "{error}");
     fs::copy(files.at("theirs/node/cert.pem"), node.join("cert.pem")).unwrap();
-    refused("ours/node", &["not signed by the authority in ca.pem"]);
+    refused("ours/node", &["not signed by the CA in ca.pem"]);
     fs::copy(files.at("ours/client/cert.pem"), node.join("cert.pem")).unwrap();
     refused("ours/node", &["cert.pem and key.pem do not match"]);
     fs::write(node.join("cert.pem"), "nothing").unwrap();
@@ -189,7 +189,7 @@ fn keys_that_others_could_have_read_or_that_do_not_match_are_refused() {
     fs::copy(files.at("theirs/ca.pem"), files.at("ours/ca.pem")).unwrap();
     set_mode(&files.at("ours/ca-key.pem"), 0o600);
     let error = issue(&files.at("ours"), &files.at("new"), Role::Node).unwrap_err().to_string();
-    assert!(error.contains("not signed by the authority"), "{error}");
+    assert!(error.contains("not signed by the CA"), "{error}");
     assert!(!files.at("new").exists());
 }
 
@@ -249,10 +249,7 @@ async fn reloaded_keys_are_used_for_new_connections_and_invalid_ones_are_not() {
     put("theirs/node");
     served.reload().unwrap();
     assert!(link.call(message(1, b"", ""), soon()).await.is_err(), "its authority is no longer accepted");
-    expect_refused(
-        try_with(with(Some(old), None), address, Purpose::Client).await,
-        "not signed by the authority in ca.pem",
-    );
+    expect_refused(try_with(with(Some(old), None), address, Purpose::Client).await, "not signed by the CA in ca.pem");
     try_with(with(Some(files.keys("theirs/client")), None), address, Purpose::Client).await.unwrap();
 }
 
@@ -349,7 +346,7 @@ fn a_list_of_revoked_keys_is_complete_and_of_a_trusted_authority_or_refused() {
 
     // Nothing is revoked with a foreign certificate, or on top of a damaged list.
     let error = revoke(&ours, &[ours.join("node"), theirs.join("node")]).unwrap_err().to_string();
-    assert!(error.contains("theirs/node/cert.pem") && error.contains("not signed by the authority"), "{error}");
+    assert!(error.contains("theirs/node/cert.pem") && error.contains("not signed by the CA"), "{error}");
     assert_eq!(fs::read(ours.join("revoked.pem")).unwrap(), list);
     fs::write(ours.join("revoked.pem"), &flipped).unwrap();
     assert!(revoke(&ours, &[ours.join("node")]).is_err());

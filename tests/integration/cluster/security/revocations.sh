@@ -23,7 +23,7 @@ reload_node_1() {
 
 # is_refused KEYS NODE: the node refuses the keys as revoked.
 is_refused() {
-    refused 'revoked: for new keys' keelfs ls / --tls "$1" --node "$2"
+    refused 'revoked: for a new certificate' keelfs ls / --tls "$1" --node "$2"
 }
 
 # The cluster lists the invited keys and their last use, but not for a limited key.

@@ -60,7 +60,7 @@ fn a_cluster_with_keys_serves_its_own_and_refuses_all_others() {
     assert_eq!(read(&["--tls", &path(&keys.join("client"))]).expect_success().stdout, "one");
     for (more, why) in [
         (vec![], "speaks TLS only"),
-        (vec!["--tls".to_string(), path(&foreign.join("client"))], "not signed by the authority"),
+        (vec!["--tls".to_string(), path(&foreign.join("client"))], "not signed by the CA"),
     ] {
         let refused = read(&more.iter().map(String::as_str).collect::<Vec<_>>());
         assert!(
@@ -77,7 +77,7 @@ fn a_cluster_with_keys_serves_its_own_and_refuses_all_others() {
     fs::write(foreign.join("node/ca.pem"), both).expect("both");
     for (stranger, why) in [
         (None, "speaks TLS only"),
-        (Some(foreign.join("node")), "keys of another cluster"),
+        (Some(foreign.join("node")), "it is from another cluster"),
         (Some(keys.join("client")), "its certificate is that of a client"),
     ] {
         let error = pose_as_node(&cluster, stranger.as_deref());

@@ -21,7 +21,7 @@ refused 'has expired' "${WITH_CLOCK[@]}" keelfs mount "$NODE2" attended
 
 # Under systemd, the node waits. A reload does not end the wait, but a stop does.
 NOTIFY_SOCKET=$PWD/no-systemd start_node --tls keys
-soon grep 'waiting for the clock.*has expired.*new keys' node.log
+soon grep 'waiting for the clock.*has expired.*new certificate' node.log
 kill -HUP "$SERVER"
 set_clock -5y
 soon grep 'waiting for the clock.*not valid yet' node.log

@@ -17,7 +17,7 @@ echo x >old/file
 # The node trusts only the new authority.
 cp next/ca.pem "$node_keys"
 keelfs reload --config node.toml "$node"
-soon grep 'does not trust the authority' old.log
+soon grep 'does not trust the CA' old.log
 refused old/file cat old/file
 
 # openssl issues a certificate that expires in 20 seconds.
