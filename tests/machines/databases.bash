@@ -38,7 +38,7 @@ compose_postgres() {
         import_postgres "$machine"
         containers_example PostgreSQL yaml >"/run/$machine/disk/compose.yaml"
     done
-    follow_page containers 'Keys for a container' bash
+    follow_page containers 'A certificate for a container' bash
     prints '^postgres +client +/postgres' keel1 keelfs invite --list
     follow_on keel1 PostgreSQL bash
     await "PostgreSQL runs on keel1" query_container keel1 'create table commits(id int)'

@@ -93,7 +93,7 @@ first_day() {
     power_on "${machines[@]}"
     install_package "${EARLIER_PACKAGE:?these events need tests/run/machines --upgrade-from}" >installation
     on keel1 keelfs setup -o notify >>installation
-    follow_page setup 'The authority' sh
+    follow_page setup 'The CA' sh
     follow_page setup Nodes sh
     on keel1 keelfs invite web --client | on web keelfs setup --invitation - >>installation
     on keel1 cp /usr/bin/bash /srv/shared/precious
@@ -165,7 +165,7 @@ revoke_client() {
     follow_page keys 'Revoking a machine' bash
     check_revoked
     prints 'run `keelfs setup --invitation - --new-keys`' web keelfs doctor
-    follow_page keys 'New keys for a machine' bash
+    follow_page keys 'Renewing a certificate' bash
     check_cluster web
 }
 
@@ -232,7 +232,7 @@ lose_authority() {
     cp -a /run/keel1/disk/etc/keelfs/keys /run/web/disk/stolen
     reinstall_with_package keel1
     for step in 1 2 3; do
-        follow_page keys 'The authority is lost' bash $step
+        follow_page keys 'The CA is lost' bash $step
     done
     check_cluster "${machines[@]}"
     cp ca.pem /run/web/disk/

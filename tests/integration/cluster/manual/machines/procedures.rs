@@ -99,7 +99,7 @@ fn a_cluster_is_set_up_and_changed_step_by_step() {
         machines.run(machine, "dpkg -i keelfs.deb").expect_success();
     }
     for example in commands_of(STEP_BY_STEP) {
-        if example.heading == "Revoking keys" {
+        if example.heading == "Revoking certificates" {
             machines.enter(ADMIN, "keelfs status --tls laptop");
         }
         if example.heading == "Replacing a node" {
