@@ -10,14 +10,16 @@ cp expected mnt1/data/table
 mounted behind "$NODE1" -o write-behind
 
 for mount in behind mnt1; do
+    cold=$(fetches)
     cmp expected $mount/data/table
     index=$(log_index)
     fetched=$(fetches)
     python3 "$SOURCES/write_behind/write_and_read.py" $mount/data/table expected 400
+    test "$fetched" -gt "$cold"
     test $(($(fetches) - fetched)) -lt 200
     if [ $mount = behind ]; then
         entries_since "$index" -lt 200
     fi
-    cmp expected behind/data/table
-    cmp expected mnt1/data/table
+    cmp expected $mount/data/table
 done
+cmp expected behind/data/table

@@ -1,4 +1,4 @@
-# A site makes four changes for each visitor, and then rests. After the first visitors, none of these changes is synchronous.
+# A site makes four changes for each visitor, and then rests. After the first visitors, these changes are queued.
 
 mkdir mnt1/sessions
 mounted site "$NODE1" -o "write-behind,metrics=$NODE2"
@@ -21,7 +21,12 @@ visit() {
     is $((before + $1)) synchronous_changes
 }
 
+four_visits_in_a_row_do_not_wait() {
+    visit 0 && visit 0 && visit 0 && visit 0
+}
+
 visitors=0
 visit 4
-soon visit 0
+# On a busy machine, a slow visit does not pay, and the mount learns again.
+soon four_visits_in_a_row_do_not_wait
 is 'one two three' on_one_line cat mnt1/sessions/$visitors
