@@ -28,25 +28,34 @@ struct Score {
 /// Holds [A6].
 #[test]
 fn compare_and_swap_has_exactly_one_winner_for_each_version() {
-    let cluster = Cluster::start(5, 1..=5);
+    contend(5, WINS);
+}
+
+#[test]
+fn a_contended_counter_survives_a_killed_leader() {
+    contend(3, WINS / 5);
+}
+
+fn contend(nodes: u64, wins: usize) {
+    let cluster = Cluster::start(nodes, 1..=nodes);
     fs::write(cluster.at(1).join("counter"), "0").expect("a write");
     let (score, over) = (Mutex::new(Score::default()), AtomicBool::new(false));
     let killed = std::thread::scope(|scope| {
         for client in 0..CLIENTS {
-            let path = cluster.at(client as u64 % 5 + 1).join("counter");
+            let path = cluster.at(client as u64 % nodes + 1).join("counter");
             let (score, over) = (&score, &over);
             scope.spawn(move || count(&path, client, score, over));
         }
         let stop_at_the_end = StopAtTheEnd(&over);
-        wait_for_wins(&score, WINS / 2);
+        wait_for_wins(&score, wins / 2);
         let killed = cluster.kill_leader();
-        wait_for_wins(&score, WINS);
+        wait_for_wins(&score, wins);
         drop(stop_at_the_end);
         killed
     });
     let score = score.into_inner().expect("a score");
     let counted: usize =
-        fs::read_to_string(cluster.at(killed % 5 + 1).join("counter")).expect("a read").parse().expect("a number");
+        fs::read_to_string(cluster.at(killed % nodes + 1).join("counter")).expect("a read").parse().expect("a number");
     println!(
         "{} wins, {} lost races, {} unknown; the counter is {counted}",
         score.winners.len(),

@@ -153,6 +153,23 @@ fn the_leader_is_killed_during_writes() {
     check_everywhere(&cluster, &writers, &killed);
 }
 
+/// The short form of the tests with five nodes.
+#[test]
+fn acknowledged_writes_survive_a_killed_leader_and_a_killed_cluster() {
+    let all = [1, 2, 3];
+    let cluster = Cluster::start(3, all);
+    let (writers, ()) = write_during(&cluster, &[1, 2], |more_writes| {
+        more_writes(20);
+        let leader = cluster.kill_leader();
+        more_writes(20);
+        cluster.restart(&[leader]);
+        cluster.kill(&all);
+        cluster.restart(&all);
+        more_writes(20);
+    });
+    check_everywhere(&cluster, &writers, &all);
+}
+
 fn lose_the_leader(cluster: &Cluster, more_writes: &dyn Fn(usize)) -> u64 {
     more_writes(60);
     let old = cluster.kill_leader();

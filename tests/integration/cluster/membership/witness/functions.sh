@@ -87,8 +87,7 @@ are_intact() {
     done
 }
 
-# set_up OPTION…: creates the cluster, with a mount, and with the file `old`, which the witness has freed.
-set_up() {
+form_cluster() {
     keelfs init --data disk-a/data --address "$NODE2"
     start a
     soon is 1 members
@@ -96,6 +95,11 @@ set_up() {
     add_node b
     add_node w --witness
     soon is '1 2 3w' members
+}
+
+# set_up OPTION…: creates the cluster, with a mount, and with the file `old`, which the witness has freed.
+set_up() {
+    form_cluster
     mounted mnt "$NODE4" -o timeout=2min "$@"
     write_marked old
     soon stores w old

@@ -8,6 +8,11 @@ fn run(text: &str) {
     script(&Cluster::start(1, []), &format!("{}{text}", include_str!("functions.sh")));
 }
 
+#[test]
+fn any_two_nodes_are_a_majority() {
+    run(include_str!("majority.sh"));
+}
+
 /// Holds [D10].
 #[test]
 fn nothing_is_lost_when_nodes_fail_in_turn() {
