@@ -187,20 +187,26 @@ have_target() {
     done
 }
 
+check_kernel() {
+    is_at_least "$(uname -r)" 6.1 || say "warning: keelfs needs Linux 6.1 or later, and this is $(uname -r); mounts may misbehave"
+}
+
 # have_fuse [ALTERNATIVE]: ends the script if the kernel does not provide FUSE. Warns of a kernel that is too old for the promises.
 # shellcheck disable=SC2120 # the argument is optional
 have_fuse() {
-    is_at_least "$(uname -r)" 6.1 || say "warning: keelfs needs Linux 6.1 or later, and this is $(uname -r); mounts may misbehave"
-    [ -e /dev/fuse ] || die "/dev/fuse is missing; as root, run: modprobe fuse; or start the container with: $container_options${1:+; $1}"
+    check_kernel
+    [ -e /dev/fuse ] || die "$(mount_problem)${1:+; $1}"
 }
 
-# Prints why this user cannot mount although /dev/fuse exists, and the remedy. Prints nothing if no obstacle is known.
+# Prints why this user cannot mount, and the remedy. Prints nothing if no obstacle is known.
 mount_problem() {
     # Root mounts by itself. Other users run fusermount3, which is set-user-ID, and so gets the capabilities of the bounding set.
     local set=CapEff sys_admin_bit=21 capabilities
     [ "$(id -u)" = 0 ] || set=CapBnd
     capabilities=$(sed -n "s/^$set:\s*//p" /proc/self/status)
-    if (((0x$capabilities >> sys_admin_bit & 1) == 0)); then
+    if [ ! -e /dev/fuse ]; then
+        echo "/dev/fuse is missing; as root, run: modprobe fuse; or start the container with: $container_options"
+    elif (((0x$capabilities >> sys_admin_bit & 1) == 0)); then
         echo "mounting needs the capability SYS_ADMIN; start the container with: $container_options"
     elif [ ! -r /dev/fuse ] || [ ! -w /dev/fuse ]; then
         echo "this user has no access to /dev/fuse; as root, run: chmod 666 /dev/fuse; or start the container with: $container_options"

@@ -47,7 +47,7 @@ fn run_in_own_process(test: impl FnOnce()) {
     // A mount that a failed test left behind may keep the pipe open, so this does not wait for the end of the output.
     let result = lines
         .map(|line| String::from_utf8_lossy(&line).into_owned())
-        .inspect(|line| println!("{line}"))
+        .inspect(|line| println!("  {line}"))
         .find(|line| line.starts_with("test result: "))
         .unwrap_or_default();
     let status = child.wait().expect("its status");

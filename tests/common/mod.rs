@@ -2,7 +2,8 @@
 //! When a test ends, also by a panic, all its processes are stopped and all its mounts unmounted.
 //!
 //! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other
-//! users. Those that need more than Linux 6.1 say so through [`kernel`].
+//! users, and those that mount call [`needs_mounts`]. Those that need more than Linux 6.1 say so
+//! through [`kernel`].
 
 pub mod cs733;
 pub mod kernel;
@@ -10,12 +11,12 @@ pub mod linearizability;
 pub mod machine;
 pub mod process;
 pub mod random;
-mod skipping;
+pub mod skipping;
 #[allow(dead_code, reason = "tests/posix uses the rest")]
 pub mod system;
 pub mod xattr;
 
-pub use skipping::skip;
+pub use skipping::{needs_mounts, skip};
 
 use process::{Finished, run};
 use rustix::process::Signal;
@@ -64,10 +65,10 @@ impl Cluster {
 
     /// The same, with more arguments for `keelfs cluster start`.
     pub fn start_with(nodes: u64, mounted: impl IntoIterator<Item = u64>, more: &[&str]) -> Cluster {
-        demand_fuse();
+        let mounted = mounted.into_iter().inspect(|_| needs_mounts());
         let share = machine::share();
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
-        let mounts = mounted.into_iter().map(|node| (node, root.path().join(format!("mnt{node}")))).collect();
+        let mounts = mounted.map(|node| (node, root.path().join(format!("mnt{node}")))).collect();
         let base = free_ports();
         let watchdog = watchdog(root.path().join("cluster"));
         let cluster = Cluster { root, mounts, cs733_base: base + 20, _watchdog: watchdog, _share: share };
@@ -96,6 +97,7 @@ impl Cluster {
 
     /// One more mount, at [`Cluster::outside`]`(name)`, with these options.
     pub fn mount(&self, name: &str, node: u64, options: &str) -> ManualMount {
+        needs_mounts();
         let point = self.outside(name);
         std::fs::create_dir_all(&point).expect("a directory to mount at");
         let mut command = keelfs();
@@ -407,13 +409,6 @@ fn words(words: &[&str]) -> Vec<OsString> {
 
 fn numbers(numbers: &[u64]) -> impl Iterator<Item = OsString> {
     numbers.iter().map(|number| number.to_string().into())
-}
-
-fn demand_fuse() {
-    let device = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse");
-    if let Err(error) = device {
-        panic!("cannot open /dev/fuse, which these tests need to mount file systems: {error}");
-    }
 }
 
 /// The first of 40 free ports in a row, below the range from which the kernel assigns ports. The port after them stays

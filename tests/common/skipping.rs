@@ -8,3 +8,17 @@ pub fn skip(why: &str) {
     // Not with `eprint!`: cargo hides that if the test passes.
     std::io::stderr().write_all(line.as_bytes()).expect("standard error");
 }
+
+/// Why this machine cannot mount. `scripts/test` finds that out.
+pub fn mount_problem() -> Option<String> {
+    std::env::var("KEELFS_CANNOT_MOUNT").ok()
+}
+
+/// End the test if this machine cannot mount, and so probably cannot create namespaces either.
+/// `tests/run/lib/each-test` then counts the test as skipped.
+pub fn needs_mounts() {
+    if let Some(why) = mount_problem() {
+        skip(&why);
+        std::panic::resume_unwind(Box::new(why));
+    }
+}

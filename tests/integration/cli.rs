@@ -225,6 +225,9 @@ fn keys_are_private_and_named_by_their_directory() {
     refused(&keelfs(dir.path(), &["keys", "node", "authority", "n2"]), 1, &["chmod 600 authority/ca-key.pem"]);
     std::fs::create_dir(dir.path().join("m")).unwrap();
     for words in [&["status", "--node", &address][..], &["mount", &address, "m"]] {
+        if words[0] == "mount" {
+            crate::common::needs_mounts();
+        }
         refused(&keelfs(dir.path(), &[words, &["--tls", "laptop"]].concat()), 1, &["chmod 600", "laptop/key.pem"]);
     }
     let everywhere = address.replace("127.0.0.1", "0.0.0.0");

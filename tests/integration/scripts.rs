@@ -40,6 +40,7 @@ impl StandIns {
 
 #[test]
 fn the_readme_starts_a_cluster_and_runs_the_tests() {
+    crate::common::needs_mounts();
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).expect("README.md");
     let examples = readme.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```"));
     let script: String = examples.map(|(example, _)| example).collect();
@@ -81,6 +82,7 @@ fn run_script(mut bash: Command, name: &str, arguments: &[&str]) {
 
 /// A shell whose mounts and processes end with it.
 fn bash_in_namespaces() -> Option<Command> {
+    crate::common::needs_mounts();
     if !rustix::process::geteuid().is_root() {
         skip("only root can create namespaces");
         return None;
@@ -92,6 +94,8 @@ fn bash_in_namespaces() -> Option<Command> {
 
 /// Runs a case of `first-start.sh` with each of the commands.
 fn first_start(case: &str, commands: &[&[&str]]) {
+    // `scripts/cluster start` would stop at that first.
+    crate::common::needs_mounts();
     for command in commands {
         run_script(Command::new("bash"), "first-start.sh", &[&[case], *command].concat());
     }
@@ -136,9 +140,9 @@ fn a_typing_error_starts_no_build() {
 
 #[test]
 fn a_machine_that_cannot_mount_is_refused_before_the_build() {
-    first_start_as_root("no_device", BOTH_COMMANDS);
-    first_start_as_root("device_of_root", BOTH_COMMANDS);
-    first_start_as_root("unprivileged_container", BOTH_COMMANDS);
+    first_start_as_root("no_device", &[START]);
+    first_start_as_root("device_of_root", &[START]);
+    first_start_as_root("unprivileged_container", &[START]);
     first_start_as_root("no_mount_is_needed", &[START]);
 }
 
@@ -166,7 +170,7 @@ fn each_slow_test_exists() {
 }
 
 #[test]
-fn without_root_the_tests_end_with_the_number_of_skipped_checks() {
+fn the_tests_end_with_one_line_for_all_programs() {
     let stand_ins = StandIns::new(&[
         ("id", "echo 1000"),
         ("sudo", "true"),
@@ -174,19 +178,22 @@ fn without_root_the_tests_end_with_the_number_of_skipped_checks() {
         ("promtool", "true"),
         ("cargo", include_str!("scripts/skipping-cargo.sh")),
     ]);
-    for exit_code in [0, 101] {
+    for (exit_code, remark) in [(0, ""), (101, ", but a program did not build or finish")] {
         let mut command = stand_ins.command("scripts/test");
         command.args(["--test", "posix"]).env("EXIT_CODE", exit_code.to_string());
         let output = command.output().expect("the script runs");
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(exit_code), "{stderr}");
-        assert_eq!(stdout, "test nodes::devices ... ignored (needs root)\ntest long ... ignored, needs Podman\n");
+        assert!(stdout.lines().count() == 4 && stdout.lines().all(|line| line.starts_with("test ")), "{stdout}");
         // scripts/check counts these lines, so each must appear once.
         assert_eq!(stderr.matches("SKIPPED: ").count(), 2, "{stderr}");
-        let summary = stderr.lines().last().expect("a summary");
-        assert!(summary.contains("skipped checks: 3 "), "{summary}");
-        assert!(summary.ends_with("sudo -E scripts/test --test posix"), "{summary}");
+        assert!(
+            stderr.contains("2 skipped: only root can\n") && stderr.contains("1 skipped: needs root\n"),
+            "{stderr}"
+        );
+        assert!(stderr.contains("sudo -E scripts/test --test posix\n"), "{stderr}");
+        assert!(stderr.ends_with(&format!(" 13 passed, 0 failed, 3 skipped{remark}\n")), "{stderr}");
     }
 }
 
@@ -201,11 +208,24 @@ fn a_long_build_reports_progress_without_a_terminal() {
     ]);
     let log = stand_ins.0.path().join("log");
     let mut command = stand_ins.command("scripts/cluster");
-    command.args(["--no-install", "start"]).env("LOG", &log).stderr(fs::File::create(&log).expect("a file"));
+    command.args(["--no-install", "restart"]).env("LOG", &log).stderr(fs::File::create(&log).expect("a file"));
     let output = command.output().expect("the script runs");
     let logged = fs::read_to_string(&log).expect("the log");
     assert!(output.status.success(), "{logged}");
-    assert_eq!(output.stdout, b"cluster start\n", "{logged}");
+    assert_eq!(output.stdout, b"cluster restart\n", "{logged}");
+}
+
+#[test]
+fn replacing_a_release_build_is_announced() {
+    let stand_ins = StandIns::new(&[("cargo", "true"), ("release/deps/keelfs-1", "false"), ("quick/keelfs", "true")]);
+    let built = stand_ins.0.path().join("release/deps/keelfs-1");
+    fs::File::open(&built).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("an old program");
+    fs::hard_link(built, stand_ins.0.path().join("release/keelfs")).expect("a link");
+    for is_announced in [true, false] {
+        let mut command = stand_ins.command("scripts/cluster");
+        let said = run(command.args(["--no-install", "restart"]), None, PATIENCE).expect_success().stderr;
+        assert_eq!(said.contains("replacing the older release build"), is_announced, "{said}");
+    }
 }
 
 #[test]

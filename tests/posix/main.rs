@@ -33,6 +33,7 @@ mod orphans;
 mod space;
 mod writing;
 
+use common::skipping::mount_problem;
 use common::{Cluster, ManualMount};
 use fixture::Fixture;
 use libtest_mimic::{Arguments, Completion, Trial};
@@ -48,6 +49,9 @@ static DIRECTORIES: OnceLock<Vec<PathBuf>> = OnceLock::new();
 fn check<F: Fn(&Fixture) + Send + 'static>(run: F) -> Trial {
     let path = type_name::<F>();
     Trial::ignorable_test(path.split_once("::").map_or(path, |(_, name)| name), move || {
+        if let Some(why) = mount_problem() {
+            return Ok(Completion::ignored_with(why));
+        }
         let fixture = Fixture::new(DIRECTORIES.get().expect("the directories to test"));
         run(&fixture);
         Ok(fixture.skipped().map_or(Completion::Completed, Completion::ignored_with))
@@ -120,7 +124,7 @@ fn main() -> ExitCode {
     // One check at a time, because some count the free space and inodes of the whole file system.
     let (arguments, checks) = (Arguments { test_threads: Some(1), ..Arguments::from_args() }, checks());
     // Do not start a cluster if the filter was meant for other tests.
-    if arguments.list || checks.iter().all(|check| arguments.is_filtered_out(check)) {
+    if arguments.list || mount_problem().is_some() || checks.iter().all(|check| arguments.is_filtered_out(check)) {
         return libtest_mimic::run(&arguments, checks).exit_code();
     }
     let (directories, cluster) = directories();

@@ -109,6 +109,7 @@ fn receive(socket: &UnixDatagram) -> String {
 
 #[test]
 fn a_service_manager_learns_when_the_tree_is_usable() {
+    crate::common::needs_mounts();
     let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
     let (base, mount) = (free_ports(), root.path().join("mnt"));
     let data = |node: u16| root.path().join(format!("n{node}"));

@@ -28,6 +28,10 @@ pub fn script(cluster: &Cluster, text: &str) {
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can set quotas and owners");
     }
+    let mut commands = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    if commands.any(|line| ["mount", "unshare"].iter().any(|word| line.contains(word))) {
+        crate::common::needs_mounts();
+    }
     let programs = cluster.outside("bin");
     std::fs::create_dir(&programs).expect("a directory");
     std::os::unix::fs::symlink(keelfs().get_program(), programs.join("keelfs")).expect("a link");

@@ -38,6 +38,7 @@ pub fn all(mounted: &Mounted) {
 /// The kernel keeps the old list, and a mount without a lease hears of no change. Holds [V1].
 #[test]
 fn a_list_that_changes_while_a_mount_is_idle_holds_under_a_new_name() {
+    crate::common::needs_mounts();
     crate::common::machine::in_own_process(|| {
         let mounted = Mounted::start();
         let ((old_here, old_there), (new_here, new_there)) = (mounted.both("old"), mounted.both("new"));

@@ -32,6 +32,7 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new() -> Cluster {
+        crate::common::needs_mounts();
         let directory = tempfile::tempdir().expect("a temporary directory");
         fs::set_permissions(directory.path(), PermissionsExt::from_mode(0o755)).expect("a mode");
         let runtime = Runtime::new().expect("a runtime");

@@ -137,6 +137,7 @@ fn flock(file: &File) -> bool {
 /// All cases use one pair of mounts, because starting a node takes longer than a case.
 #[test]
 fn two_mounts_behave_like_one_file_system() {
+    crate::common::needs_mounts();
     machine::in_own_process(all_cases);
 }
 

@@ -136,9 +136,11 @@ unprivileged_container() {
 }
 
 no_mount_is_needed() {
-    builds_with "$rust_version.0" without_capability sys_admin scripts/test --lib fs::
-    says 'warning: tests with a mount will fail'
+    builds_with "$rust_version.0" without_capability sys_admin scripts/test
+    says 'will be skipped: mounting needs the capability SYS_ADMIN'
     hide_fuse
+    builds_with "$rust_version.0" scripts/test
+    says 'will be skipped: /dev/fuse is missing'
     builds_with "$rust_version.0" "${command[@]}" --no-mount
     mkdir "$HOME/cluster"
     touch "$HOME/cluster/cluster.toml"

@@ -86,6 +86,7 @@ impl SmallDisks {
     /// Start a cluster with all mounts, and these nodes on disks of this size. `None` if the machine does not support
     /// it.
     fn begin(nodes: u64, on_disks: impl IntoIterator<Item = u64>, mebibytes: u64) -> Option<SmallDisks> {
+        crate::common::needs_mounts();
         if !rustix::process::geteuid().is_root() || Command::new("mkfs.ext4").arg("-V").output().is_err() {
             crate::common::skip("this test needs root and mkfs.ext4");
             return None;

@@ -89,6 +89,7 @@ fn write_mapping_on_input() {
 /// Holds [D3].
 #[test]
 fn writes_through_a_mapping_wait_for_a_majority() {
+    crate::common::needs_mounts();
     if let Some(reason) = SHARED_MAPPINGS.reason_to_skip() {
         return skip(&reason);
     }

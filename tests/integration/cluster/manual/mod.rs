@@ -114,6 +114,7 @@ fn locks_events_and_transactions_work_as_their_page_shows() {
 /// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
 /// the shell. The `preparation` runs first, and must print nothing.
 fn expect_the_shown_output(name: &str, preparation: &str) {
+    crate::common::needs_mounts();
     if !rustix::process::geteuid().is_root() {
         crate::common::skip("only root can create namespaces");
         return;

@@ -109,6 +109,7 @@ fn contrib(name: &str) -> PathBuf {
 
 #[test]
 fn prometheus_watches_a_cluster_as_the_manual_says() {
+    crate::common::needs_mounts();
     let monitored = Monitored::start();
     let manual = page("docs/monitoring.md");
     the_manual_lists_every_metric(&monitored, &page("docs/metrics.md"));

@@ -102,6 +102,7 @@ fn write_continuously(at: &Path) -> Child {
 /// Holds [Q5].
 #[test]
 fn a_program_keeps_writing_while_its_node_stops_and_starts() {
+    crate::common::needs_mounts();
     let mut machines = Machines::set_up();
     let at = machines.at(1);
     machines.start_mounted(1);
@@ -139,6 +140,7 @@ fn a_program_keeps_writing_while_its_node_stops_and_starts() {
 
 #[test]
 fn a_mount_is_restored_until_it_is_unmounted_and_works_after_its_node_has_left() {
+    crate::common::needs_mounts();
     let mut machines = Machines::set_up();
     let at = machines.at(1);
     fs::write(at.join("precious"), "local").expect("a write");

@@ -116,6 +116,7 @@ async fn connected(purpose: Purpose) -> Link {
 
 #[test]
 fn a_link_that_stalls_for_ten_seconds_breaks_no_connection() {
+    crate::common::needs_mounts();
     between_two_machines(async |cable| {
         let link = connected(Purpose::Append).await;
         let stall = async {
@@ -136,6 +137,7 @@ fn a_link_that_stalls_for_ten_seconds_breaks_no_connection() {
 
 #[test]
 fn a_peer_that_vanishes_is_noticed_by_who_sends_and_by_who_only_waits() {
+    crate::common::needs_mounts();
     between_two_machines(async |cable| {
         let (waits, sends) = (connected(Purpose::Client).await, connected(Purpose::Append).await);
         let vanish = async {

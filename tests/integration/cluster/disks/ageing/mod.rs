@@ -20,6 +20,7 @@ fn a_file_is_rewritten_while_a_mount_has_borrowed_it() {
 
 #[test]
 fn a_node_joins_on_a_slow_link_beside_a_writer_and_shows_its_progress() {
+    crate::common::needs_mounts();
     run(&Cluster::start(1, []), include_str!("joining.sh"));
 }
 

@@ -67,6 +67,7 @@ static PACKAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 impl Machines {
     /// `None`: this user cannot create namespaces. `KEELFS_TOOLBOX` names a toolbox for all machines.
     pub fn start(count: u8) -> Option<Machines> {
+        crate::common::needs_mounts();
         if !rustix::process::geteuid().is_root() {
             crate::common::skip("only root can create network namespaces");
             return None;

@@ -30,5 +30,6 @@ fn a_lock_ends_whatever_its_file_is_called_by_then() {
 
 #[test]
 fn barriers_do_not_starve_a_slow_client() {
+    crate::common::needs_mounts();
     script(&Cluster::start(1, []), include_str!("slow.sh"));
 }
