@@ -51,11 +51,20 @@ impl Deep {
     fn new() -> Deep {
         let mut fs = TestFs::new();
         fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
-        let top = fs.directory("d");
-        let bottom = (1..DEPTH).fold(top, |parent, _| fs.add(parent, "d", NewNode::Directory));
+        let bottom = fs.directory("d");
         let directories: Vec<_> = (0..NAMES).map(|at| fs.add(bottom, &at.to_string(), NewNode::Directory)).collect();
         let file = fs.add(directories[0], "f", NewNode::File);
         directories[1..].iter().for_each(|directory| fs.add_link(file, *directory, "f"));
+        // From the bottom up, because each change far below would compute a long path for its event.
+        let mut top = bottom;
+        for _ in 1..DEPTH {
+            top = fs.add(Ino::ROOT, "new", NewNode::Directory);
+            for (from, parent) in [("d", top), ("new", Ino::ROOT)] {
+                let (from, to) = (location((Ino::ROOT, from)), location((parent, "d")));
+                let mode = RenameMode::NoReplace;
+                fs.run_unchecked(Command::Rename { from, to, mode, moved: None, replaced: None }).unwrap();
+            }
+        }
         Deep { fs, top, bottom, directories, file }
     }
 }
