@@ -86,7 +86,8 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            Command::Replace { ino, expected, .. } => {
+            // The version 0 has an error of its own.
+            Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
                 self.check_not_overtaken(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
             }
