@@ -45,7 +45,9 @@ fn a_busy_directory_needs_no_lookups_until_it_moves(mounted: &Mounted) {
     let activity = mounted.mounts[1].activity();
     let lookups = || activity.requests().find(|(name, _)| *name == "lookup").map(|(_, lookups)| lookups.count);
     for round in 0..5 {
-        let (here, there) = directory(mounted, &format!("busy-{round}"));
+        // A new parent, because the mount caches no names in a directory in which a change has just waited.
+        directory(mounted, &format!("busy-{round}"));
+        let (here, there) = directory(mounted, &format!("busy-{round}/inner"));
         wait_until("a path without a lookup", || {
             (0..10).any(|_| {
                 let before = lookups();
