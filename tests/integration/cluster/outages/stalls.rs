@@ -116,6 +116,9 @@ async fn connected(purpose: Purpose) -> Link {
 
 #[test]
 fn a_link_that_stalls_for_ten_seconds_breaks_no_connection() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can create namespaces");
+    }
     crate::common::needs_mounts();
     between_two_machines(async |cable| {
         let link = connected(Purpose::Append).await;
@@ -137,6 +140,9 @@ fn a_link_that_stalls_for_ten_seconds_breaks_no_connection() {
 
 #[test]
 fn a_peer_that_vanishes_is_noticed_by_who_sends_and_by_who_only_waits() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can create namespaces");
+    }
     crate::common::needs_mounts();
     between_two_machines(async |cable| {
         let (waits, sends) = (connected(Purpose::Client).await, connected(Purpose::Append).await);
