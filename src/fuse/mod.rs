@@ -18,7 +18,7 @@
 //! | 10 | `running` `start` | a mount from its start to its end |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The proxy keeps
-//! answers in memory under a lease. The kernel caches only attributes that have stopped changing, and for a moment the
+//! answers in memory under a lease. For a moment, the kernel caches attributes, and the
 //! names that are in use. Files are opened for direct IO, so a `read` is one request to this process, and atomic.
 //! With the mount option `pages`, files that are open only for reading use the kernel's page cache instead, and the
 //! kernel makes sure before each `read` that it has current attributes.
