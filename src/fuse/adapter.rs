@@ -247,16 +247,14 @@ impl Adapter {
         let (tid, deadline, mounted) = (call.tid, call.deadline, self.mounted.clone());
         let begun = Begun::new(request, call.arrived);
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
-        let requester = call.caller();
+        let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
         // Boxed: each future around it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
         self.start(request, async move {
             let outcome = waiting::bounded(tid, deadline, mounted.watch_for_outage(work)).await;
             mounted.activity.end(begun, &outcome);
             reply.respond(outcome, &mounted);
-            if let Some(names) = mounted.kernel.names() {
-                names.note_sent(requester);
-            }
+            drop(sending);
             drop(permit);
         });
     }

@@ -38,6 +38,18 @@ struct NamesState {
     is_sweeping: bool,
 }
 
+/// Its drop records that the caller's reply was sent. A panic sends a reply too, and a grant must still expire then.
+pub struct Sending {
+    names: Arc<CachedNames>,
+    caller: Caller,
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.names.state.lock().grants.note_sent(self.caller.tid, self.caller.arrived);
+    }
+}
+
 impl CachedNames {
     /// `None`: this process cannot observe its callers, or the kernel's ticks are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
@@ -82,8 +94,8 @@ impl CachedNames {
         self.state.lock().grants.note_request(tid, now());
     }
 
-    pub fn note_sent(&self, caller: Caller) {
-        self.state.lock().grants.note_sent(caller.tid, caller.arrived);
+    pub fn sending(self: &Arc<Self>, caller: Caller) -> Sending {
+        Sending { names: self.clone(), caller }
     }
 
     /// These objects are about to change. `None`: any, and the lease may have ended.
