@@ -70,14 +70,8 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
             }
         }
     };
-    let observe_all = || {
-        scope(|scope| {
-            for observer in &mounts.observers {
-                scope.spawn(move || observe(observer));
-            }
-        });
-    };
-    beside(std::hint::spin_loop, observe_all);
+    // One after the other. Under more load, a stale name would expire before the change returns.
+    beside(std::hint::spin_loop, || mounts.observers.iter().for_each(observe));
 }
 
 fn make_scene(top: &Path) -> io::Result<()> {
