@@ -62,6 +62,8 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
                 let there = mounts.other().join(&name);
                 make_scene(&there).expect("a scene");
                 let observer = mounts.mount(observer.kind, &name);
+                // The first change of a mount takes longer than a name is cached.
+                fs::write(observer.top.join(&name).join("spare/new"), "new").expect("a first change");
                 let scene = Scene { mounts, change, here: observer.top.join(&name), there, name };
                 // Only the longer rounds let attributes settle.
                 let warming = if rng.bool() { SETTLE_TIME / 2 } else { 2 * SETTLE_TIME };
