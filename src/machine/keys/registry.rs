@@ -26,6 +26,7 @@ pub struct Registry {
 pub struct AskedNode {
     pub id: NodeId,
     pub name: String,
+    pub address: String,
     pub is_voter: bool,
     /// `Err`: the first request to the node that has failed. It gets no further one.
     pub contact: Result<Contact, GossipError>,
@@ -118,7 +119,7 @@ impl AskedNode {
             let serial = gossip::learn(&link, keys, Scope::All, Instant::now() + ANSWER_TIME).await?;
             Ok(Contact { link, serial })
         };
-        AskedNode { id, name, is_voter: entry.voter, contact: contact.await }
+        AskedNode { id, name, address: entry.member.address.clone(), is_voter: entry.voter, contact: contact.await }
     }
 
     async fn tell(&mut self, entry: Entry) {

@@ -60,7 +60,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     }
     warn_of_running_nodes(&registry, &serials);
     registry.import(authority).await?;
-    check_delivery(&registry)?;
+    check_delivery(&registry, name)?;
 
     let refusing: Vec<_> =
         registry.nodes.iter().filter(|node| node.contact.is_ok()).map(|node| node.name.clone()).collect();
@@ -73,9 +73,12 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
 /// The keys that were invited under this name, and those with which a node on this host has run.
 fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
     let invited = ledger.invited().filter(|key| key.invitation.name == name).map(|key| &key.holder.serial);
-    let is_called = |node: &str| node.parse().is_ok_and(|address: NodeAddress| address.is_called(name));
-    let of_node = ledger.keys_of_nodes().filter(|(_, node)| is_called(node)).map(|(serial, _)| serial);
+    let of_node = ledger.keys_of_nodes().filter(|(_, node)| is_called(node, name)).map(|(serial, _)| serial);
     invited.chain(of_node).cloned().collect()
+}
+
+fn is_called(address: &str, name: &str) -> bool {
+    address.parse().is_ok_and(|address: NodeAddress| address.is_called(name))
 }
 
 /// Nothing undoes a revocation, so it must not lock the administrator out.
@@ -117,10 +120,12 @@ fn runs(node: &AskedNode) -> bool {
     !matches!(node.contact, Err(GossipError::NoResponse(_)))
 }
 
-fn check_delivery(registry: &Registry) -> ExitResult {
-    for AskedNode { name, contact, .. } in &registry.nodes {
+fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
+    for AskedNode { name, address, contact, .. } in &registry.nodes {
         match contact {
             Ok(_) => {}
+            // The usual case after the loss of a machine. That node cannot return.
+            Err(GossipError::NoResponse(_)) if is_called(address, revoked_name) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
             Err(GossipError::Unsupported) => {
                 warn(&format!("{name} runs an earlier release, and still accepts the certificate"))
