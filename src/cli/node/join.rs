@@ -39,7 +39,7 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
 pub async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output: Output, then: &str) -> ExitResult {
     let (cluster, data, start) = (remote.cluster().await?, &local.data, local.start_command());
     let shown = data.display();
-    let keys = if remote.has_keys() && local.settings.is_none() { " --tls DIR (of its own certificate)" } else { "" };
+    let keys = if remote.has_keys() && local.needs_tls_flag() { " --tls DIR (of its own certificate)" } else { "" };
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
         format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {then}")
     })

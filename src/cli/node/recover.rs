@@ -6,7 +6,7 @@ use crate::cli::find;
 use crate::cli::output::{Output, confirm};
 use crate::client;
 use crate::log::{DirectoryLock, Log};
-use crate::machine::console::warn;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::machine::settings::local::{Local, other_members};
@@ -18,6 +18,7 @@ use crate::raft::{LogEnd, lead_alone, log_end};
 use crate::timing::MAJORITY_TIMEOUT;
 use futures_util::future::join_all;
 use serde_json::json;
+use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use uuid::Uuid;
 
@@ -48,7 +49,8 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     if args.dry_run {
         return report(&directory, &log_end, output);
     }
-    check_others(&directory, &log_end, client::load_keys(local.keys(args.tls.as_deref()).as_deref())?).await?;
+    let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
+    check_others(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &log_end))?;
         let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
@@ -73,15 +75,16 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
         format!(
             "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `{}`. Then add the other \
              machines as new nodes: see --rejoin in `keelfs setup --help`",
-            start_command(&local)
+            start_command(&local, keys.as_deref())
         )
     })
 }
 
 /// `setup` starts the service and waits for the mount, but needs the settings of the package, with a certificate.
-fn start_command(local: &Local) -> String {
-    match local.settings_of_package() {
-        Some(settings) if settings.tls.is_some() => "keelfs setup".into(),
+fn start_command(local: &Local, keys: Option<&Path>) -> String {
+    match (local.settings_of_package(), keys) {
+        (Some(settings), _) if settings.tls.is_some() => "keelfs setup".into(),
+        (_, Some(keys)) if local.needs_tls_flag() => format!("{} --tls {}", local.start_command(), shell_word(keys)),
         _ => local.start_command(),
     }
 }
@@ -190,10 +193,10 @@ mod tests {
                 mount: None,
                 options: Vec::new(),
             };
-            start_command(&Local { data: "/data".into(), settings: Some((file.into(), settings)) })
+            start_command(&Local { data: "/data".into(), settings: Some((file.into(), settings)) }, None)
         };
         assert_eq!(advice(SETTINGS, Some("/keys")), "keelfs setup");
         assert_ne!(advice(SETTINGS, None), "keelfs setup");
-        assert_eq!(advice("own.toml", Some("/keys")), "keelfs serve --config own.toml");
+        assert_eq!(advice("my own.toml", Some("/keys")), "keelfs serve --config 'my own.toml'");
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{SETTINGS, Settings};
 use crate::client::KEYS_VARIABLE;
+use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::net::{NodeAddress, NodeList};
 use crate::node::DataDirectory;
@@ -99,16 +100,21 @@ impl Local {
         }
     }
 
+    /// Whether [`Local::start_command`] takes flags, and would start the node without TLS.
+    pub fn needs_tls_flag(&self) -> bool {
+        self.settings.as_ref().is_none_or(|(file, settings)| file != SETTINGS && settings.tls.is_none())
+    }
+
     pub fn start_command(&self) -> String {
-        let data = self.data.display();
+        let data = shell_word(&self.data);
         match &self.settings {
             Some((file, settings)) if !is_same(&settings.data, &self.data) => {
-                format!("keelfs serve --config {} --data {data}", file.display())
+                format!("keelfs serve --config {} --data {data}", shell_word(file))
             }
             Some((file, _)) if file == SETTINGS && Path::new(SERVICE).exists() => {
                 "systemctl enable --now keelfs".into()
             }
-            Some((file, _)) => format!("keelfs serve --config {}", file.display()),
+            Some((file, _)) => format!("keelfs serve --config {}", shell_word(file)),
             None => format!("keelfs serve --data {data}"),
         }
     }

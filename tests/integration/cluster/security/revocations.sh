@@ -86,9 +86,14 @@ keelfs invite --revoke "$NODE3" --authority first-day
 keelfs ls / --tls reader
 refused 'certificate of this node was revoked' keelfs ls / --tls reader --node "$NODE3"
 
+# Nobody expects a revoked node to return.
+keelfs cluster kill 3
+keelfs invite --revoke "$NODE3" --authority first-day 2>said
+no_match 'when it returns' said
+
 # Node 2 has no list in its files, and no other node is left to ask.
 keelfs cluster stop
-keelfs recover --data cluster/node-2 --yes
+says "serve --data cluster/node-2 --tls $PWD/cluster/keys/node-2" keelfs recover --data cluster/node-2 --tls cluster/keys/node-2 --yes
 cp cluster/node-2/ledger whole
 truncate -s -1 cluster/node-2/ledger
 refused 'it is damaged' timeout 60 keelfs serve --data cluster/node-2 --tls cluster/keys/node-2
