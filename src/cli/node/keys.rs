@@ -8,7 +8,7 @@ use crate::cli::output::Output;
 use crate::cli::{find, paths};
 use crate::client::TreePath;
 use crate::limits::KEY_PATH_BYTES_MAX;
-use crate::machine::console::warn;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::keys::authority::record;
 use crate::machine::keys::invite::announce;
@@ -36,7 +36,7 @@ pub fn run(subcommand: KeysCommand, output: Output) -> ExitResult {
 fn create(dir: &Path, output: Output) -> ExitResult {
     create_authority(dir)?;
     output.show(&json!({ "authority": dir.to_string_lossy() }), || {
-        let dir = dir.display();
+        let dir = shell_word(dir);
         format!(
             "{dir} is a new CA: `keelfs keys node {dir} DIR` for each node, `keelfs keys client {dir} DIR` for each client. \
              Keep it secret: with {dir}/ca-key.pem anybody can issue certificates for this cluster"
@@ -53,7 +53,7 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
     }
     let name = name.clone().unwrap_or_else(|| name_of(dir));
     record_keys(authority, &name, dir);
-    let (shown, days) = (dir.display(), CERTIFICATE_TIME.as_secs() / 86_400);
+    let (shown, days) = (shell_word(dir), CERTIFICATE_TIME.as_secs() / 86_400);
     let then = match role {
         Role::Node => format!("keelfs serve --tls {shown} …"),
         Role::Client => format!("keelfs mount --tls {shown} …"),

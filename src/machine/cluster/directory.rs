@@ -9,6 +9,7 @@
 //! DIR/keys/          with --tls: the authority, the keys of each node, and those of the mounts and subcommands
 //! ```
 
+use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::keys::{create_authority, issue};
@@ -215,7 +216,7 @@ fn no_leader() -> ExitError {
 
 /// What the user can do in a directory without a usable file.
 fn advice(dir: &Path) -> String {
-    let shown = dir.display();
+    let shown = shell_word(dir);
     if !ClusterDir::nodes_in(dir).is_empty() {
         return format!(
             "Its nodes have their data: `keelfs cluster start --dir {shown}` writes the file again from it"

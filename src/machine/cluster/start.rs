@@ -5,7 +5,7 @@ use super::ports;
 use super::status::{is_foreign_mount, mount_server, report, server};
 use crate::client::{Client, own_credentials};
 use crate::fs::{AttributeChanges, Command as Change, Credentials, Ino};
-use crate::machine::console::{Progress, warn};
+use crate::machine::console::{Progress, shell_word, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::mount::beside_node::NodeMount;
 use crate::machine::mount::guard::hidden_by_mount;
@@ -78,7 +78,7 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `keelfs cluster stop --dir {}` first",
                 path.display(),
-                cluster.dir.display()
+                shell_word(&cluster.dir)
             )));
         }
     }
@@ -101,7 +101,7 @@ pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
             "{} is a keelfs mount that this cluster has not made: run `keelfs umount {}` first, or choose another mount point \
              for this cluster with --mount NODE=PATH",
             path.display(),
-            path.display()
+            shell_word(path)
         )))
     } else {
         Ok(())
@@ -145,18 +145,8 @@ pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
     };
     // After `scripts/cluster`, the program is not in PATH.
     let program = std::env::args_os().next().unwrap_or_else(|| "keelfs".into());
-    let stop = format!("{} cluster stop --dir {}", shell_word(&program), shell_word(cluster.dir.as_os_str()));
+    let stop = format!("{} cluster stop --dir {}", shell_word(program.as_ref()), shell_word(&cluster.dir));
     ExitError::new(error.exit, format!("{}\n{running}; to stop the cluster, run: {stop}", error.message))
-}
-
-/// The text in quotes, if a shell needs them.
-fn shell_word(text: &OsStr) -> String {
-    let text = text.to_string_lossy();
-    if text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter)) {
-        text.into_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {

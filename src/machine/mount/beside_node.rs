@@ -9,6 +9,7 @@
 use super::guard::hidden_by_mount;
 use super::points::{self, Found};
 use crate::fuse::table::is_automounted;
+use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::process::children::{Daemon, Detached, Service, last_lines};
 use rustix::process::Signal;
@@ -188,7 +189,7 @@ impl NodeMount {
     fn warn_of_other_options(&self, server: &Daemon) {
         let (has, wanted) = (server.option("-o").unwrap_or_default(), self.options.join(","));
         if has.as_os_str() != OsStr::new(&wanted) {
-            let path = self.path.display();
+            let path = shell_word(&self.path);
             tracing::warn!(
                 "the mount at {path} keeps its options {has:?}; {wanted:?} are not applied. To change them, run \
                  `keelfs remount`. Without the package, run `keelfs umount {path}`, and restart the node"
@@ -200,7 +201,7 @@ impl NodeMount {
 /// Log, at the end of the node's process, that the mount stays.
 pub fn log_remaining(path: &Path) {
     if points::found(path) == Found::Ours {
-        let path = path.display();
+        let path = shell_word(path);
         tracing::info!("{path} stays mounted and uses the other nodes; `keelfs umount {path}` unmounts it");
     }
 }
@@ -209,6 +210,6 @@ pub fn log_remaining(path: &Path) {
 /// until it is unmounted.
 pub fn release(path: &Path) {
     if let Err(why) = points::underneath(path).and_then(|point| point.reopen()) {
-        tracing::warn!("{why}; run `keelfs umount {}` when the mount is no longer needed", path.display());
+        tracing::warn!("{why}; run `keelfs umount {}` when the mount is no longer needed", shell_word(path));
     }
 }

@@ -8,7 +8,7 @@ use super::probe::{Health, health, within};
 pub use crate::fuse::Unmount;
 use crate::fuse::table::{is_automounted, mounted_at};
 use crate::fuse::{ForeignNote, try_unmount};
-use crate::machine::console::warn;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::{fstab, mounts};
 use crate::machine::process::programs;
@@ -77,7 +77,7 @@ pub fn prepare(path: &Path) -> ExitResult<Option<MountPoint>> {
             return Err(ExitError::failed(format!(
                 "{} is a keelfs mount of another process: run `keelfs umount {}` first, or choose another directory",
                 path.display(),
-                path.display()
+                shell_word(path)
             )));
         }
         Found::Ours => detach(path, Unmount::Lazy)?,
@@ -194,7 +194,7 @@ fn busy(path: &Path) -> ExitError {
     ExitError::failed(format!(
         "cannot unmount {}: a program uses it (`fuser -vm {}` shows which). End that program, or use --lazy",
         path.display(),
-        path.display()
+        shell_word(path)
     ))
 }
 
