@@ -117,7 +117,7 @@ pub enum Subcommand {
     /// Create a new cluster from the data of one node, when a majority of the old one is lost for good
     #[command(
         after_help = "Stop all remaining nodes first. Use the node with the highest term, and among those the one with the \
-        highest entry: it has every\nchange that any of them has. To get only the files out of a disk, use `keelfs backup --data`.\n\n\
+        highest entry.\nThat node has every change that any of them has.\nTo get only the files out of a disk, use `keelfs backup --data`.\n\n\
         Examples:\n  keelfs recover --data /var/lib/keelfs --dry-run\n  keelfs recover --data /var/lib/keelfs"
     )]
     Recover(RecoverArgs),

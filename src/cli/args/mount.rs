@@ -35,13 +35,13 @@ Mount options for reading and writing:
 Mount options for outages:
   soft                   Without a majority, operations fail after the timeout (default)
   hard                   Operations wait until the majority is back
-  timeout=TIME           How long soft operations and an ending mount wait [default: 30s]
+  timeout=TIME           How long a soft call, or an unmount, waits for a majority [default: 30s]
   restart                Restart containers and listed services that have lost locks or changes
   norestart              Do not restart them (default)
   retry=TIME             How long to keep trying to mount; a plain number means minutes
   bg                     If the first attempt fails, succeed, and keep trying in the background
   fg                     Keep trying in the foreground
-  _netdev                Without retry, bg and fg: wait about 30s, then try in the background
+  _netdev                Wait about 30s, then try in the background, unless retry, bg or fg is given
   nofail                 With _netdev: succeed although the directory is not mounted yet
 
 Other mount options:

@@ -66,7 +66,7 @@ pub struct InviteArgs {
     /// List the issued certificates instead
     #[arg(long, conflicts_with_all = ["name", "client", "revoke"])]
     pub list: bool,
-    /// Revoke certificates permanently instead: all that were issued under this name, and that of the node on this host
+    /// Revoke certificates permanently instead: all that were issued under this name, and, for a host name, that of its node
     #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "client"])]
     pub revoke: Option<String>,
     /// The CA's directory

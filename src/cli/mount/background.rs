@@ -66,10 +66,8 @@ fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) 
 
 /// Warn that there is no mount yet, or fail if the options require one.
 fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
-    let message = format!(
-        "{} is not mounted yet: {why}. Mounting continues in the background until the cluster responds; see {log}",
-        dir.display()
-    );
+    let message =
+        format!("{} is not mounted yet: {why}. Mounting continues in the background; see {log}", dir.display());
     if retry.background == Some(true) || retry.may_be_missing {
         warn(&message);
         return Ok(());

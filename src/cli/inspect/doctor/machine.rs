@@ -107,7 +107,9 @@ pub fn backup(is_node: bool) -> Option<Finding> {
 
 pub fn keys(directory: Option<&Path>) -> Finding {
     let check = Check::Keys;
-    let Some(directory) = directory else { return check.skipped("no certificate: name its directory with --tls") };
+    let Some(directory) = directory else {
+        return check.skipped("no certificate in the settings, --tls or KEELFS_TLS");
+    };
     // This also finds keys that others can read.
     let keys = match Keys::load(directory) {
         Ok(keys) => keys,
