@@ -132,6 +132,7 @@ pub fn is_closed(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::thread::{CapabilitySet, capabilities};
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
@@ -149,7 +150,10 @@ mod tests {
         }
         let written = fs::write(path.join("file"), "");
         MountPoint::at(&path).unwrap().reopen().unwrap();
-        assert_eq!(written.unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
+        // In an ordinary container, root ignores the mode, and cannot set the flag.
+        let own = capabilities(None).unwrap().effective;
+        let is_kept_out = own.contains(CapabilitySet::LINUX_IMMUTABLE) || !own.contains(CapabilitySet::DAC_OVERRIDE);
+        assert_eq!(written.err().map(|why| why.kind()), is_kept_out.then_some(std::io::ErrorKind::PermissionDenied));
         assert_eq!(mode(), 0o2750);
         fs::write(path.join("file"), "").unwrap();
     }
