@@ -99,7 +99,9 @@ mod tests {
     #[test]
     fn a_thread_of_the_kernel_shares_no_sid_with_the_children_of_process_1() {
         let Some(thread) = proc::processes().filter_map(Process::read).find(Process::is_kernel_thread) else {
-            return eprintln!("SKIPPED: kernel: its threads are hidden in this pid namespace");
+            // Not with `eprintln!`: cargo hides that if the test passes.
+            let line = b"SKIPPED: kernel: its threads are hidden in this pid namespace (fuse::callers::program)\n";
+            return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
         };
         assert!(Program::of_thread(thread.pid).sids().all(|sid| sid != 0));
     }
