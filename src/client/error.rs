@@ -130,7 +130,9 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         let (kind, advice) = match &failure {
             Failure::Refused(refusal) => (kind_of(refusal), ""),
-            Failure::NoMajority | Failure::Backlog => (ErrorKind::Unavailable, "; not sent. See `keelfs status`, then try again"),
+            Failure::NoMajority | Failure::Backlog => {
+                (ErrorKind::Unavailable, "; not sent. See `keelfs status`, then try again")
+            }
             Failure::Borrowed => (ErrorKind::Unavailable, ". See `keelfs sessions`, then try again"),
             Failure::Unknown => (ErrorKind::Unknown, ". Check with `keelfs stat` before you try again"),
             Failure::Damaged(_) => (ErrorKind::Damaged, ""),

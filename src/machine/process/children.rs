@@ -13,6 +13,7 @@
 use crate::client::KEYS_VARIABLE;
 use crate::fuse::proc;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -47,7 +48,6 @@ pub enum Service {
 pub struct Daemon {
     pub pid: u32,
     handle: OwnedFd,
-    service: Service,
 }
 
 impl Daemon {
@@ -66,7 +66,7 @@ impl Daemon {
             return None;
         }
         let handle = pidfd_open(Pid::from_raw(pid as i32)?, PidfdFlags::empty()).ok()?;
-        serves(pid, service).then(|| Daemon { pid, handle, service: service.clone() })
+        serves(pid, service).then_some(Daemon { pid, handle })
     }
 
     pub fn signal(&self, signal: Signal) -> ExitResult {
@@ -121,9 +121,10 @@ impl Daemon {
         Path::new(installed).is_file() && fs::read(running).ok() != fs::read(installed).ok()
     }
 
-    /// A zombie counts as ended: it no longer has a command line.
+    /// The pidfd becomes readable when the last thread has exited, and all files are closed. The command line vanishes
+    /// earlier, while the process still has its port and its data directory.
     fn runs(&self) -> bool {
-        serves(self.pid, &self.service)
+        poll(&mut [PollFd::new(&self.handle, PollFlags::IN)], Some(&Timespec::default())) != Ok(1)
     }
 }
 
@@ -357,6 +358,23 @@ mod tests {
             assert!(Daemon::open(std::process::id(), &service).is_none());
             assert!(Daemon::find(&service).is_none());
         }
+    }
+
+    #[test]
+    fn a_process_has_ended_only_with_its_last_thread() {
+        let script = "import ctypes, os, threading\n\
+                      threading.Thread(target=lambda: os._exit(len(os.read(0, 1)))).start()\n\
+                      ctypes.CDLL(None).pthread_exit(None)";
+        let mut child = Command::new("python3").args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
+        let handle = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).unwrap();
+        let daemon = Daemon { pid: child.id(), handle };
+        while !fs::read_to_string(format!("/proc/{}/status", daemon.pid)).unwrap().contains("zombie") {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        assert!(!daemon.wait_ended(Instant::now()));
+        drop(child.stdin.take());
+        assert!(daemon.wait_ended(Instant::now() + Duration::from_secs(60)));
+        child.wait().unwrap();
     }
 
     #[test]
