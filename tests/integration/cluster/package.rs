@@ -109,6 +109,9 @@ fn receive(socket: &UnixDatagram) -> String {
 
 #[test]
 fn a_service_manager_learns_when_the_tree_is_usable() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can write to the top directory after keelfs init");
+    }
     crate::common::needs_mounts();
     let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
     let (base, mount) = (free_ports(), root.path().join("mnt"));

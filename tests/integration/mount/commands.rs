@@ -121,6 +121,9 @@ fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
 /// error.
 #[test]
 fn programs_wait_in_a_mount_until_the_cluster_responds() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can write to the top directory after keelfs init");
+    }
     let mut cluster = Cluster::new();
     let (point, id) = (cluster.point("m"), cluster.id.to_string());
     let nodes = format!("{UNKNOWN},{}", cluster.address);

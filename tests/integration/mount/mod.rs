@@ -9,7 +9,9 @@ mod pages;
 mod strangers;
 
 use crate::common::kernel::{self, SHARED_MAPPINGS};
-use crate::common::machine;
+use crate::common::{PATIENCE, machine};
+use bytes::Bytes;
+use keelfs::fs::{AttributeChanges, Credentials, Ino};
 use keelfs::fuse::table::mounted_at;
 use keelfs::fuse::{self, Mount, MountOptions};
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
@@ -23,7 +25,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -109,7 +111,20 @@ fn start_node(runtime: &Runtime, data: &Path, cluster: uuid::Uuid, address: Sock
         insecure_no_tls: false,
         scrub_bytes_per_second: 0,
     };
-    runtime.block_on(Node::start(options)).expect("a node")
+    let node = runtime.block_on(Node::start(options)).expect("a node");
+    if !rustix::process::geteuid().is_root() {
+        runtime.block_on(take_top_directory(address));
+    }
+    node
+}
+
+/// In a new tree, it belongs to root.
+async fn take_top_directory(address: SocketAddr) {
+    let proxy = Client::new(vec![address], uuid::Uuid::nil()).expect("a client").proxy("test");
+    let changes = AttributeChanges { uid: Some(rustix::process::geteuid().as_raw()), ..AttributeChanges::default() };
+    let chown = keelfs::fs::Command::SetAttributes { ino: Ino::ROOT, changes };
+    proxy.submit(Credentials::default(), chown, Bytes::new(), Instant::now() + PATIENCE).await.expect("a new owner");
+    proxy.close().await;
 }
 
 fn free_address() -> SocketAddr {
@@ -164,6 +179,8 @@ fn a_session_ends_with_its_mount(mounted: &Mounted) {
     let served = mounted.directory.path().join("served");
     fs::create_dir(&served).expect("a directory to mount at");
     let mut command = Command::new(env!("CARGO_BIN_EXE_keelfs"));
+    // After a failure, the mount must not keep the output of the tests open.
+    command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut server = command.arg("mount").arg(mounted.address.to_string()).arg(&served).spawn().expect("a process");
     let until = Instant::now() + Duration::from_secs(60);
     while mounted_at(&served).is_none() {

@@ -205,6 +205,9 @@ fn expect_consistent(top: &Path) {
 /// Holds [B1].
 #[test]
 fn a_tree_is_saved_under_load_and_restored_elsewhere() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can give files to others");
+    }
     let (cluster, other) = (Cluster::start(1, [1]), Cluster::start(1, [1]));
     let (mount, archive) = (cluster.at(1), cluster.outside("full.tar"));
     let (tree, busy) = (mount.join("tree"), mount.join("busy"));

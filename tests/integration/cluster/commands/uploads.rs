@@ -30,6 +30,9 @@ fn attributes(file: &Path) -> (u32, u32, u32, Vec<String>, Vec<u8>) {
 
 #[test]
 fn large_writes_change_what_small_ones_change() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can give files to others");
+    }
     let cluster = Cluster::start(1, [1]);
     let mount = cluster.at(1);
     let mut seen = Vec::new();

@@ -8,6 +8,9 @@ use std::os::unix::process::CommandExt;
 /// Holds [A10].
 #[test]
 fn a_transaction_of_the_command_line_is_made_as_a_whole_or_not_at_all() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can set quotas");
+    }
     let cluster = Cluster::start_with(3, [1], &["--tls"]);
     let (at, large) = (|name: &str| cluster.at(1).join("team").join(name), "0123456".repeat(400_000));
     fs::create_dir(at("")).expect("a directory");

@@ -102,6 +102,9 @@ fn write_continuously(at: &Path) -> Child {
 /// Holds [Q5].
 #[test]
 fn a_program_keeps_writing_while_its_node_stops_and_starts() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can write to the top directory after keelfs init");
+    }
     crate::common::needs_mounts();
     let mut machines = Machines::set_up();
     let at = machines.at(1);
@@ -140,6 +143,9 @@ fn a_program_keeps_writing_while_its_node_stops_and_starts() {
 
 #[test]
 fn a_mount_is_restored_until_it_is_unmounted_and_works_after_its_node_has_left() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can write to the top directory after keelfs init");
+    }
     crate::common::needs_mounts();
     let mut machines = Machines::set_up();
     let at = machines.at(1);
