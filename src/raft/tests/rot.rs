@@ -106,6 +106,16 @@ async fn a_damaged_body_is_repaired_durably() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_a_leader_finds_while_replicating_is_repaired() {
+    for _ in 0..5 {
+        if let Some(mut cluster) = replicate_from_a_damaged_leader().await {
+            return cluster.replays_alone(1).await;
+        }
+    }
+    panic!("node 1 never stays the leader");
+}
+
+/// `None`: there was an election meanwhile, so node 1 may not have read its damaged entries.
+async fn replicate_from_a_damaged_leader() -> Option<Cluster> {
     let mut cluster = Cluster::start(3).await;
     cluster.agree().await;
     cluster.stop(3).await;
@@ -115,13 +125,14 @@ async fn damage_that_a_leader_finds_while_replicating_is_repaired() {
     cluster.restart(1).await;
     cluster.agree().await;
     cluster.lead(1).await;
+    let term = cluster.replica(1).status().term;
     // One in a command, one in a body. Both are first read when node 3 needs them.
     cluster.rot(1, b"missed-1");
     cluster.rot(1, &noise(3, 3000)[1000..]);
     cluster.boot(3).await;
     cluster.agree().await;
     cluster.replica(1).going_on().expect("it goes on");
-    cluster.replays_alone(1).await;
+    (cluster.replica(1).status().term == term).then_some(cluster)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
