@@ -71,7 +71,7 @@ mod tests {
         let address = NodeAddress::At(reserved.local_addr().unwrap());
         assert!(answer_at(&address, token).await.is_err(), "the port is taken");
         assert!(reaches(&address, token).await.unwrap_err().contains("refused"));
-        drop(reserved);
+        reserved.set_reuseaddr(true).unwrap();
         let _listening = answer_at(&address, token).await.unwrap();
         assert_eq!(reaches(&address, token).await, Ok(()));
         assert!(reaches(&address, Uuid::new_v4()).await.is_err());

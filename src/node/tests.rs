@@ -11,6 +11,10 @@ use std::path::Path;
 use std::time::Instant;
 use tokio::time::sleep;
 
+mod ports {
+    include!("../../tests/common/ports.rs");
+}
+
 const CLUSTER: Uuid = Uuid::from_u128(0x5eed);
 
 /// Slow enough for a busy machine, fast enough for a test.
@@ -25,9 +29,7 @@ fn later() -> Instant {
 }
 
 fn members() -> BTreeMap<NodeId, SocketAddr> {
-    // All are bound at the same time, so that the ports differ.
-    let free: Vec<_> = (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    (1..).zip(free.iter().map(|listener| listener.local_addr().unwrap())).collect()
+    (1..=3).map(|node| (node, ports::free_address())).collect()
 }
 
 fn options(data: &Path) -> NodeOptions {
@@ -165,9 +167,7 @@ async fn a_file_expires_in_an_idle_cluster_and_not_early() {
 async fn files_that_expire_together_are_removed_together() {
     const FILES: usize = 3_000;
     let root = tempfile::tempdir().unwrap();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let members = BTreeMap::from([(1, listener.local_addr().unwrap())]);
-    drop(listener);
+    let members = BTreeMap::from([(1, ports::free_address())]);
     init(root.path(), &members);
     let mut node = start(root.path(), 1).await;
     let proxy = node.proxy("test");

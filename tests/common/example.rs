@@ -5,11 +5,15 @@ fn run(example: impl AsyncFnOnce(keelfs::client::Client) -> keelfs::client::Resu
     use keelfs::client::Client;
     use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 
+    mod ports {
+        include!("ports.rs");
+    }
+
     // SAFETY: an example is a process of its own, which has no other thread yet.
     unsafe { std::env::remove_var("KEELFS_TLS") };
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("node");
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = ports::free_address();
     let members = [(1, address.into())].into();
     let cluster = uuid::Uuid::new_v4();
     DataDirectory::init(InitOptions { data: data.clone(), cluster, node: 1, members, joins: false }).unwrap();

@@ -9,6 +9,7 @@ pub mod cs733;
 pub mod kernel;
 pub mod linearizability;
 pub mod machine;
+mod ports;
 pub mod process;
 pub mod random;
 pub mod skipping;
@@ -16,6 +17,7 @@ pub mod skipping;
 pub mod system;
 pub mod xattr;
 
+pub use ports::{free_address, free_ports};
 pub use skipping::{needs_mounts, skip};
 
 use process::{Finished, run};
@@ -23,7 +25,6 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
@@ -409,18 +410,6 @@ fn words(words: &[&str]) -> Vec<OsString> {
 
 fn numbers(numbers: &[u64]) -> impl Iterator<Item = OsString> {
     numbers.iter().map(|number| number.to_string().into())
-}
-
-/// The first of 40 free ports in a row, below the range from which the kernel assigns ports. The port after them stays
-/// bound, so that no test in any process takes the ports of a node that is being restarted.
-pub fn free_ports() -> u16 {
-    static CLAIMS: parking_lot::Mutex<Vec<TcpListener>> = parking_lot::Mutex::new(Vec::new());
-    let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
-    let mut claims = (12_000..27_000).step_by(50).filter_map(|base| Some((base, bind(base + 40)?)));
-    let free = claims.find(|(base, _)| (*base..*base + 40).all(|port| bind(port).is_some()));
-    let (base, claim) = free.expect("40 free ports in a row");
-    CLAIMS.lock().push(claim);
-    base
 }
 
 fn watchdog(directory: PathBuf) -> Sender<()> {

@@ -1,13 +1,14 @@
 //! The cs733 gateway with misbehaving clients. One node runs in this process, without a mount.
 
 use crate::common::cs733::Client;
+use crate::common::free_address;
 use crate::common::random::{Choose, Rng};
 use keelfs::net::NetError;
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 use keelfs::raft::Timing;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
@@ -54,10 +55,6 @@ impl TestNode {
     fn stop(mut self) {
         self.runtime.block_on(self.node.stop());
     }
-}
-
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port")
 }
 
 /// Some clients send garbage, stop within a request, never read or disconnect. Another client is served all the time

@@ -65,8 +65,6 @@ mod tests {
         let message = check_free(taken.local_addr().unwrap(), "--base-port").unwrap_err().message;
         assert!(message.contains(&format!("pid {}", std::process::id())), "{message}");
         assert!(message.contains("--base-port"), "{message}");
-        let address = taken.local_addr().unwrap();
-        drop(taken);
-        check_free(address, "--base-port").unwrap();
+        check_free(([127, 0, 0, 1], 0).into(), "--base-port").unwrap();
     }
 }

@@ -40,7 +40,7 @@ async fn serve_breaking_off(stop: CancellationToken) -> SocketAddr {
 
 fn identity(node: NodeId) -> Identity {
     let start = Start { incarnation: 1000, run: 1000, ..Start::default() };
-    Identity { cluster: uuid::Uuid::from_u128(1), node: Some(node), start, keys: None }
+    Identity { cluster: cluster_id(), node: Some(node), start, keys: None }
 }
 
 /// The fetcher of node 2, which is not a member.

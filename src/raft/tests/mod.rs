@@ -49,6 +49,16 @@ mod suite;
 mod upkeep;
 mod views;
 
+mod ports {
+    include!("../../../tests/common/ports.rs");
+}
+
+/// Each test has its own id, so the handshake refuses the nodes of other tests.
+fn cluster_id() -> uuid::Uuid {
+    thread_local!(static ID: uuid::Uuid = uuid::Uuid::new_v4());
+    ID.with(|id| *id)
+}
+
 /// Open a log as a node does: missing entries come from the other nodes.
 async fn open_log(
     own: &Identity,
@@ -64,7 +74,7 @@ async fn open_log(
 /// The parts of a replica that has no peers.
 fn parts_alone(log: &Log) -> Arc<Parts> {
     let (start, members) = (Start::default(), BTreeMap::<NodeId, SocketAddr>::new());
-    let own = Identity { cluster: uuid::Uuid::from_u128(1), node: Some(1), start, keys: None };
+    let own = Identity { cluster: cluster_id(), node: Some(1), start, keys: None };
     let (reports, admission) = (Reports::default(), Arc::<AdmissionControl>::default());
     let published = Arc::new(Published::new(State::new()));
     let trust = Trust::new(Duration::ZERO, None, reports.clone());
@@ -165,8 +175,7 @@ impl Cluster {
     async fn start_with(disks: Vec<Option<SimulatedDisk>>, segment_bytes: u64, are_old: bool) -> Cluster {
         let (mut nodes, count) = (Vec::new(), disks.len() as u64);
         for (id, disk) in (1..).zip(disks) {
-            // Bound once to find a free port, and again at each start of the node.
-            let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+            let address = ports::free_address();
             nodes.push(Node {
                 id,
                 directory: tempfile::tempdir().unwrap(),
@@ -203,7 +212,7 @@ impl Cluster {
         };
         let options = Options { segment_bytes: self.segment_bytes, ..Options::default() };
         let start = Start { incarnation: self.incarnation, log_end: u64::MAX, ..Start::default() };
-        let asks = Identity { cluster: uuid::Uuid::from_u128(1), node: Some(id), start, keys: None };
+        let asks = Identity { cluster: cluster_id(), node: Some(id), start, keys: None };
         let log = open_log(&asks, disk, options, &addresses).await.unwrap();
         let log_end = log.state().last.map_or(0, |id| id.index);
         let own = Identity { start: Start { run: self.incarnation, log_end, ..start }, ..asks };

@@ -290,8 +290,7 @@ async fn copies_come_from_the_current_members_or_from_the_configured_nodes() {
     let mut cluster = Cluster::start(3).await;
     cluster.put("file", body(1, 10)).await;
     let leader = cluster.leader().await;
-    let own =
-        Identity { cluster: uuid::Uuid::from_u128(1), node: Some(leader.id()), start: Start::default(), keys: None };
+    let own = Identity { cluster: cluster_id(), node: Some(leader.id()), start: Start::default(), keys: None };
     let admission = Arc::<AdmissionControl>::default();
     let reports = Reports::default();
     let peers = Peers::new(own, cluster.addresses(), admission, reports.clone());
@@ -302,7 +301,7 @@ async fn copies_come_from_the_current_members_or_from_the_configured_nodes() {
 
     reports.begin(leader.raft.metrics());
     assert_eq!(others(), configured);
-    let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let address = ports::free_address();
     let joins = MemberChange::Add { address, name: String::new(), becomes: TargetRole::Learner };
     assert_eq!(leader.change_members(joins).await, Ok(MemberChanged::Added(4)));
     leader.change_members(MemberChange::Remove { node: removed }).await.unwrap();

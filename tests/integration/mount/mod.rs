@@ -9,7 +9,7 @@ mod pages;
 mod strangers;
 
 use crate::common::kernel::{self, SHARED_MAPPINGS};
-use crate::common::{PATIENCE, machine};
+use crate::common::{PATIENCE, free_address, machine};
 use bytes::Bytes;
 use keelfs::fs::{AttributeChanges, Credentials, Ino};
 use keelfs::fuse::table::mounted_at;
@@ -21,7 +21,7 @@ use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -125,10 +125,6 @@ async fn take_top_directory(address: SocketAddr) {
     let chown = keelfs::fs::Command::SetAttributes { ino: Ino::ROOT, changes };
     proxy.submit(Credentials::default(), chown, Bytes::new(), Instant::now() + PATIENCE).await.expect("a new owner");
     proxy.close().await;
-}
-
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port")
 }
 
 fn open(path: &PathBuf) -> File {
