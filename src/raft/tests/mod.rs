@@ -258,6 +258,15 @@ impl Cluster {
         panic!("no leader");
     }
 
+    async fn set_election_timeouts(&self, are_on: bool) {
+        for replica in self.running() {
+            replica.admission().admitted().await;
+            // The admission switches them on.
+            tokio::time::sleep(TIMING.heartbeat).await;
+            replica.raft.runtime_config().elect(are_on);
+        }
+    }
+
     /// The next request of the session.
     fn request(&mut self, command: Command) -> Request {
         self.sequence += 1;

@@ -45,6 +45,20 @@ impl Cluster {
         self.boot(id).await;
     }
 
+    /// Make this node lead, and keep it so. A new leader reads old entries to find where the logs match, and would
+    /// repair their damage before the test looks.
+    async fn lead_without_elections(&self, id: NodeId) {
+        loop {
+            self.lead(id).await;
+            self.set_election_timeouts(false).await;
+            if self.replica(id).confirmed_index().await.is_ok() {
+                return self.agree().await;
+            }
+            // An election had already begun.
+            self.set_election_timeouts(true).await;
+        }
+    }
+
     /// Make this node lead.
     async fn lead(&self, id: NodeId) {
         let deadline = Instant::now() + PATIENCE;
@@ -82,7 +96,7 @@ async fn a_damaged_body_is_repaired_durably() {
         // Empty the cache.
         cluster.restart(id).await;
     }
-    cluster.agree().await;
+    cluster.lead_without_elections(1).await;
     // Node 3's copy is damaged too, at another place. It must not be used.
     cluster.rot(2, &content[100_000..100_040]);
     cluster.rot(3, &content[150_000..150_040]);
@@ -106,16 +120,6 @@ async fn a_damaged_body_is_repaired_durably() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_a_leader_finds_while_replicating_is_repaired() {
-    for _ in 0..5 {
-        if let Some(mut cluster) = replicate_from_a_damaged_leader().await {
-            return cluster.replays_alone(1).await;
-        }
-    }
-    panic!("node 1 never stays the leader");
-}
-
-/// `None`: there was an election meanwhile, so node 1 may not have read its damaged entries.
-async fn replicate_from_a_damaged_leader() -> Option<Cluster> {
     let mut cluster = Cluster::start(3).await;
     cluster.agree().await;
     cluster.stop(3).await;
@@ -124,7 +128,7 @@ async fn replicate_from_a_damaged_leader() -> Option<Cluster> {
     }
     cluster.restart(1).await;
     cluster.agree().await;
-    cluster.lead(1).await;
+    cluster.lead_without_elections(1).await;
     let term = cluster.replica(1).status().term;
     // One in a command, one in a body. Both are first read when node 3 needs them.
     cluster.rot(1, b"missed-1");
@@ -132,7 +136,8 @@ async fn replicate_from_a_damaged_leader() -> Option<Cluster> {
     cluster.boot(3).await;
     cluster.agree().await;
     cluster.replica(1).going_on().expect("it goes on");
-    (cluster.replica(1).status().term == term).then_some(cluster)
+    assert_eq!(cluster.replica(1).status().term, term, "the damage has cost an election");
+    cluster.replays_alone(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

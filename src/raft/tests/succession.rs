@@ -2,25 +2,16 @@
 
 use super::*;
 
-async fn without_timeouts(cluster: &Cluster) {
-    for replica in cluster.running() {
-        replica.admission().admitted().await;
-        // The admission switches it on.
-        tokio::time::sleep(TIMING.heartbeat).await;
-        replica.raft.runtime_config().elect(false);
-    }
-}
-
 /// On a busy machine, two voters may campaign at once. Then only a timeout helps.
 async fn expect_election(cluster: &Cluster, term: u64) {
     until("an election", || cluster.running().iter().any(|replica| replica.status().term > term)).await;
-    cluster.running().iter().for_each(|replica| replica.raft.runtime_config().elect(true));
+    cluster.set_election_timeouts(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() {
     let mut cluster = Cluster::start(3).await;
-    without_timeouts(&cluster).await;
+    cluster.set_election_timeouts(false).await;
     let first = cluster.leader().await;
     let term = first.status().term;
     first.raft.runtime_config().heartbeat(false);
@@ -34,11 +25,11 @@ async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() 
     cluster.agree().await;
 
     // A new process listens at the leader's address before the voter lease has ended.
-    without_timeouts(&cluster).await;
+    cluster.set_election_timeouts(false).await;
     let second = cluster.leader().await.status();
     cluster.stop(second.leader.unwrap()).await;
     cluster.boot(second.leader.unwrap()).await;
-    without_timeouts(&cluster).await;
+    cluster.set_election_timeouts(false).await;
     expect_election(&cluster, second.term).await;
     cluster.put("after", body(2, 10)).await;
 }
@@ -51,7 +42,7 @@ async fn a_leader_hands_over_to_voters_that_have_just_restarted() {
         cluster.stop(node).await;
         cluster.boot(node).await;
     }
-    without_timeouts(&cluster).await;
+    cluster.set_election_timeouts(false).await;
     cluster.agree().await;
     let leader = cluster.leader().await;
     leader.wait_for_restarted_voters().await;

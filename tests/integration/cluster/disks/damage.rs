@@ -54,6 +54,17 @@ fn flip_in_header(cluster: &Cluster, node: u64, bytes: &[u8]) {
     });
 }
 
+/// Make the log three times as long. A new leader sends the second half of its log to find where the logs match. So an
+/// election would otherwise repair a flipped bit before the test has damaged the other copies, or looked at this one.
+fn bury_entries(cluster: &Cluster) {
+    let entries = cluster.status().iter().filter_map(|node| node.applied).max().expect("a node");
+    for _ in 0..entries + 8 {
+        fs::create_dir(cluster.at(1).join("filler")).expect("a directory");
+        fs::remove_dir(cluster.at(1).join("filler")).expect("a removal");
+    }
+    cluster.expect_agreement();
+}
+
 fn keelfs(arguments: &[&str]) -> Finished {
     run(Command::new(env!("CARGO_BIN_EXE_keelfs")).args(arguments), None, LIMIT)
 }
@@ -84,7 +95,7 @@ fn damaged_file_data_is_never_served_and_is_mended_by_reading_it() {
     let cluster = Cluster::start(3, 1..=3);
     let content = noise(1, 3 << 20);
     fs::write(cluster.at(1).join("file"), &content).expect("a write");
-    cluster.expect_agreement();
+    bury_entries(&cluster);
     // After a restart, none of it is in memory.
     cluster.restart(&[2]);
     flip(&cluster, 2, &content[1_500_000..1_500_100]);
@@ -122,7 +133,7 @@ fn rot_in_the_log_is_mended_from_peers_or_the_node_refuses_to_start() {
     for number in 0..5 {
         fs::write(cluster.at(1).join(format!("precious-{number}")), noise(number, 9000)).expect("a write");
     }
-    cluster.expect_agreement();
+    bury_entries(&cluster);
 
     // `check` finds the damage, and repairs it if asked.
     cluster.restart(&[3]);
