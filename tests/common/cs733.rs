@@ -1,11 +1,8 @@
 //! A client of the cs733 text protocol. It panics on every response that the protocol does not allow.
 
+use crate::common::PATIENCE;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
-
-/// Longer than all deadlines of the gateway together.
-const SILENCE: Duration = Duration::from_secs(60);
 
 pub struct Client {
     pub reader: BufReader<TcpStream>,
@@ -14,7 +11,7 @@ pub struct Client {
 impl Client {
     pub fn connect(address: impl ToSocketAddrs) -> Client {
         let socket = TcpStream::connect(address).expect("a connection");
-        socket.set_read_timeout(Some(SILENCE)).expect("a deadline");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a deadline");
         socket.set_nodelay(true).expect("no delay");
         Client { reader: BufReader::new(socket) }
     }

@@ -30,13 +30,11 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// For one `keelfs cluster` command; longer than the command's own timeout (60 s).
-const COMMAND_LIMIT: Duration = Duration::from_secs(90);
-/// For anything that the cluster should reach by itself.
-pub const PATIENCE: Duration = Duration::from_secs(120);
-/// After this time the nodes are killed, so that a system call that hangs in a mount returns and the test fails. It is
-/// long, because a busy machine is slow. `KEELFS_TEST_SECONDS` changes it.
-const TEST_SECONDS: usize = 1200;
+/// The time limit of each command and each wait. It only catches hangs, so a busy machine must never reach it.
+pub const PATIENCE: Duration = Duration::from_secs(300);
+/// The same for a whole script or test. Then the nodes are killed, so that a system call that hangs in a mount returns.
+/// `KEELFS_TEST_SECONDS` changes that time.
+pub const TEST_LIMIT: Duration = PATIENCE.saturating_mul(4);
 
 /// A running cluster. Dropping it destroys it and checks that nothing is left.
 pub struct Cluster {
@@ -105,7 +103,7 @@ impl Cluster {
         command.args(["mount", &self.address(node)]).arg(&point);
         command.args(mount_options().iter().flat_map(|more| ["-o", more]));
         command.args(["-o", options, "--background", "--log"]).arg(point.with_extension("log"));
-        run(&mut command, None, COMMAND_LIMIT).expect_success();
+        run(&mut command, None, PATIENCE).expect_success();
         ManualMount(point)
     }
 
@@ -130,7 +128,7 @@ impl Cluster {
 
     /// Run `keelfs …` until it ends.
     pub fn keelfs(&self, arguments: &[&str]) -> Finished {
-        run(keelfs().args(arguments), None, COMMAND_LIMIT)
+        run(keelfs().args(arguments), None, PATIENCE)
     }
 
     /// Start a node that `cluster start` does not manage; its data directory is [`Cluster::outside`]`(data)`.
@@ -216,7 +214,7 @@ impl Cluster {
     pub fn expect_agreement(&self) {
         let arguments = [OsString::from("check"), "--dir".into(), self.directory().into()];
         let checked = wait_for("the same state on all nodes", || {
-            let checked = run(keelfs().args(&arguments), None, COMMAND_LIMIT);
+            let checked = run(keelfs().args(&arguments), None, PATIENCE);
             if !checked.succeeded() {
                 println!("keelfs check: {}{}", checked.stdout, checked.stderr);
             }
@@ -239,7 +237,7 @@ impl std::ops::Deref for ManualMount {
 
 impl Drop for ManualMount {
     fn drop(&mut self) {
-        run(keelfs().args(["umount", "--lazy"]).arg(&self.0), None, COMMAND_LIMIT);
+        run(keelfs().args(["umount", "--lazy"]).arg(&self.0), None, PATIENCE);
     }
 }
 
@@ -401,7 +399,7 @@ pub fn keelfs() -> std::process::Command {
 fn cluster_command(directory: &Path, arguments: impl IntoIterator<Item = OsString>) -> Finished {
     let mut command = keelfs();
     command.arg("cluster").args(arguments).arg("--dir").arg(directory);
-    run(&mut command, None, COMMAND_LIMIT)
+    run(&mut command, None, PATIENCE)
 }
 
 fn words(words: &[&str]) -> Vec<OsString> {
@@ -415,7 +413,7 @@ fn numbers(numbers: &[u64]) -> impl Iterator<Item = OsString> {
 fn watchdog(directory: PathBuf) -> Sender<()> {
     let (call_off, called_off) = channel::<()>();
     std::thread::spawn(move || {
-        let limit = Duration::from_secs(rounds("KEELFS_TEST_SECONDS", TEST_SECONDS) as u64);
+        let limit = Duration::from_secs(rounds("KEELFS_TEST_SECONDS", TEST_LIMIT.as_secs() as usize) as u64);
         if called_off.recv_timeout(limit) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
             println!("the test has run for {limit:?}; killing its nodes");
             cluster_command(&directory, words(&["kill", "all"]));

@@ -1,8 +1,8 @@
 //! The cs733 gateway with misbehaving clients. One node runs in this process, without a mount.
 
 use crate::common::cs733::Client;
-use crate::common::free_address;
 use crate::common::random::{Choose, Rng};
+use crate::common::{PATIENCE, free_address};
 use keelfs::net::NetError;
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 use keelfs::raft::Timing;
@@ -93,7 +93,7 @@ fn send_garbage(mut socket: TcpStream, seed: u64) {
     let sent: Vec<u8> = (0..400).flat_map(|_| *rng.pick(&words)).copied().collect();
     let _ = socket.write_all(&sent);
     let _ = socket.shutdown(Shutdown::Write);
-    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a deadline");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a deadline");
     let mut responses = Vec::new();
     socket.read_to_end(&mut responses).expect("responses, then the end of the connection");
     let text = String::from_utf8_lossy(&responses);

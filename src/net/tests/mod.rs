@@ -47,7 +47,7 @@ fn message(kind: u8, header: &[u8], body: impl Into<Bytes>) -> Message {
 }
 
 fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(10)
+    Instant::now() + Duration::from_secs(60)
 }
 
 /// A server of node 1, stopped when the guard is dropped.

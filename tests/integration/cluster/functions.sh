@@ -33,9 +33,9 @@ has_said() {
     fi
 }
 
-# soon COMMAND…: repeats the command until it succeeds, for at most two minutes.
+# soon COMMAND…: repeats the command until it succeeds, for at most the PATIENCE of tests/common.
 soon() {
-    local end=$((SECONDS + 120))
+    local end=$((SECONDS + 300))
     until "$@"; do
         [ "$SECONDS" -lt "$end" ] || return 1
         sleep 0.2

@@ -1,11 +1,8 @@
 //! Tests that are shell scripts, as an administrator would type them.
 
 use crate::common::process::run;
-use crate::common::{Cluster, keelfs};
+use crate::common::{Cluster, TEST_LIMIT, keelfs};
 use std::process::Command;
-use std::time::Duration;
-
-const LIMIT: Duration = Duration::from_secs(600);
 
 /// The checks and other functions that every script can use.
 pub const FUNCTIONS: &str = include_str!("functions.sh");
@@ -41,7 +38,7 @@ pub fn script(cluster: &Cluster, text: &str) {
     bash.env("KEELFS_NODES", cluster.address(1)).env_remove("KEELFS_TLS");
     bash.envs((1..=5).map(|node| (format!("NODE{node}"), cluster.address(node))));
     bash.env("SOURCES", SOURCES);
-    let mut finished = run(&mut bash, None, LIMIT);
+    let mut finished = run(&mut bash, None, TEST_LIMIT);
     for why in finished.stderr.lines().filter_map(|line| line.strip_prefix("SKIPPED: ")) {
         crate::common::skip(why);
     }

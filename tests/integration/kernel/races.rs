@@ -7,6 +7,7 @@ use super::mounts::{Mounts, Observer};
 use super::observe::{Mapping, Seen, View, Way};
 use super::sequences::{beside, exception, with_own_directory};
 use super::tracepoint::Tracepoint;
+use crate::common::PATIENCE;
 use crate::common::random::{Choose, Rng};
 use rustix::fs::FallocateFlags;
 use rustix::process::{Signal, kill_process};
@@ -111,7 +112,7 @@ fn with_a_late_thread<T: Send>(
     let wait_until_begun = || {
         let start = Instant::now();
         while !has_begun.load(SeqCst) {
-            assert!(start.elapsed() < Duration::from_secs(120), "the late thread does not begin");
+            assert!(start.elapsed() < PATIENCE, "the late thread does not begin");
             std::thread::sleep(Duration::from_micros(10));
         }
     };

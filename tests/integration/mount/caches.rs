@@ -1,6 +1,7 @@
 //! The kernel caches attributes and busy names, and still never shows what was there before a completed change.
 
 use super::{Mounted, open};
+use crate::common::PATIENCE;
 use keelfs::fuse::Mount;
 use rustix::fs::XattrFlags;
 use rustix::mount::{MountFlags, UnmountFlags};
@@ -34,7 +35,7 @@ fn inode(path: impl AsRef<Path>) -> Option<u64> {
 }
 
 fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
+    let end = Instant::now() + PATIENCE;
     while !is_done() {
         assert!(Instant::now() < end, "never happened: {what}");
         std::thread::sleep(Duration::from_millis(5));

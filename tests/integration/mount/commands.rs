@@ -4,6 +4,7 @@
 use super::strangers::as_other_user;
 use super::{free_address, start_node};
 use crate::common::kernel::SHARED_MAPPINGS;
+use crate::common::wait_for;
 use keelfs::fuse::table::mounted_at;
 use keelfs::node::Node;
 use std::fs;
@@ -11,12 +12,10 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-/// How long to wait for any expected event.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// An invalid host name, so that no name server is asked: a label has at most 63 letters.
 const UNKNOWN: &str = "nnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnnn";
 
@@ -104,17 +103,6 @@ fn succeeds(command: &mut Command) -> Output {
     let output = command.stdin(Stdio::null()).output().expect("a program");
     assert!(output.status.success(), "{command:?}: {}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
     output
-}
-
-fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(result) = check() {
-            return result;
-        }
-        assert!(Instant::now() < until, "timed out after {TIMEOUT:?} waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// `serve --mount` relies on this at its first start: the mount exists before any node runs, and no program gets an

@@ -2,17 +2,16 @@
 //! which the test provides the journal and syslog. Only root can make such a namespace.
 
 use super::commands::Cluster;
+use crate::common::PATIENCE;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixDatagram, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 const MOUNT: &str = include_str!("logs/warning.sh");
 const WITHOUT_PTRACE: &str = include_str!("logs/without-ptrace.sh");
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Machine {
     cluster: Cluster,
@@ -60,7 +59,7 @@ fn a_mount_logs_to_the_journal() {
     let journal = UnixListener::bind(machine.directory.join("run/systemd/journal/stdout")).expect("a journal");
     let reader = std::thread::spawn(move || {
         let (stream, _) = journal.accept().expect("a stream");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a deadline");
         BufReader::new(stream).lines().map(|line| line.expect("a line")).collect::<Vec<_>>()
     });
     assert!(machine.mount().contains("its log is the journal"));
@@ -74,7 +73,7 @@ fn a_mount_logs_to_the_journal() {
 fn without_a_journal_a_mount_logs_to_syslog() {
     let Some(machine) = Machine::new() else { return };
     let syslog = UnixDatagram::bind(machine.directory.join("dev/log")).expect("a syslog");
-    syslog.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
+    syslog.set_read_timeout(Some(PATIENCE)).expect("a deadline");
     assert!(machine.mount().contains("its log is syslog"));
     let mut bytes = [0; 4096];
     let length = syslog.recv(&mut bytes).expect("a message");

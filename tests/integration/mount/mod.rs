@@ -9,7 +9,7 @@ mod pages;
 mod strangers;
 
 use crate::common::kernel::{self, SHARED_MAPPINGS};
-use crate::common::{PATIENCE, free_address, machine};
+use crate::common::{PATIENCE, free_address, machine, wait_for};
 use bytes::Bytes;
 use keelfs::fs::{AttributeChanges, Credentials, Ino};
 use keelfs::fuse::table::mounted_at;
@@ -178,23 +178,15 @@ fn a_session_ends_with_its_mount(mounted: &Mounted) {
     // After a failure, the mount must not keep the output of the tests open.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut server = command.arg("mount").arg(mounted.address.to_string()).arg(&served).spawn().expect("a process");
-    let until = Instant::now() + Duration::from_secs(60);
-    while mounted_at(&served).is_none() {
-        assert!(Instant::now() < until, "the mount did not appear");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_for("the mount", || mounted_at(&served));
     fs::write(served.join("ephemeral"), "").expect("a file");
     let ephemeral = "user.keelfs.ephemeral";
     rustix::fs::setxattr(served.join("ephemeral"), ephemeral, b"session", XattrFlags::empty()).expect("an attribute");
     assert!(mounted.a.join("ephemeral").exists());
     let unmounted = Command::new("fusermount3").arg("-u").arg(&served).status().expect("fusermount3");
     assert!(unmounted.success());
-    let until = Instant::now() + Duration::from_secs(15);
-    while mounted.a.join("ephemeral").exists() {
-        assert!(Instant::now() < until, "the ephemeral file still exists");
-        std::thread::sleep(Duration::from_millis(50));
-    }
     assert!(server.wait().expect("its status").success());
+    assert!(!mounted.a.join("ephemeral").exists(), "the ephemeral file still exists");
 }
 
 /// The next mount at the same path may get the device number of the ended one.

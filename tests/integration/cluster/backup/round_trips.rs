@@ -3,7 +3,7 @@
 
 use crate::cluster::backup::trees::GNU_TAR;
 use crate::common::process::{Finished, run};
-use crate::common::{Cluster, keelfs, xattr};
+use crate::common::{Cluster, PATIENCE, keelfs, xattr};
 use rustix::fs::{
     AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, makedev, mknodat,
     utimensat,
@@ -17,9 +17,6 @@ use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-const LIMIT: Duration = Duration::from_secs(120);
 
 /// What must be the same after a restore, by path.
 type Manifest = BTreeMap<PathBuf, String>;
@@ -152,7 +149,7 @@ fn fill_with_kinds(top: &Path) {
 }
 
 fn keelfs_at(cluster: &Cluster, arguments: &[&str]) -> Finished {
-    run(keelfs().args(arguments).args(["--node", &cluster.address(1)]), None, LIMIT)
+    run(keelfs().args(arguments).args(["--node", &cluster.address(1)]), None, PATIENCE)
 }
 
 fn text(path: &Path) -> &str {
@@ -163,7 +160,7 @@ fn text(path: &Path) -> &str {
 fn extract(archive: &Path, to: &Path, more: &[&str]) {
     let mut tar = Command::new(GNU_TAR[0]);
     tar.args(&GNU_TAR[1..]).arg("--extract").args(more);
-    let extracted = run(tar.arg("--file").arg(archive).arg("--directory").arg(to), None, LIMIT).expect_success();
+    let extracted = run(tar.arg("--file").arg(archive).arg("--directory").arg(to), None, PATIENCE).expect_success();
     assert_eq!(extracted.stderr, "", "tar understands all of it");
 }
 

@@ -2,7 +2,7 @@
 //! machine.
 
 use crate::common::process::{Finished, kill_group, run, shell};
-use crate::common::{Cluster, keelfs, wait_for};
+use crate::common::{Cluster, PATIENCE, keelfs, wait_for};
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs;
@@ -12,13 +12,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::Duration;
-
-const LIMIT: Duration = Duration::from_secs(120);
 
 impl Cluster {
     fn tool(&self, arguments: &[&str]) -> Finished {
-        run(self.tool_command().args(arguments), None, LIMIT)
+        run(self.tool_command().args(arguments), None, PATIENCE)
     }
 
     /// `keelfs`, with the addresses of all nodes.
@@ -92,14 +89,15 @@ fn copies_are_complete_and_go_both_ways(cluster: &Cluster) {
     let pattern: Vec<u8> = (0..9_000_001_u32).map(|n| (n / 251) as u8).collect();
     fs::write(source.join("large"), &pattern).expect("a file");
     fs::set_permissions(&strange, PermissionsExt::from_mode(0o640)).expect("a mode");
-    shell("touch -hd '2001-02-03 04:05:06.789' \"$S\"/small-1 \"$S\"/sub", &[("S", &source)], LIMIT).expect_success();
+    shell("touch -hd '2001-02-03 04:05:06.789' \"$S\"/small-1 \"$S\"/sub", &[("S", &source)], PATIENCE)
+        .expect_success();
 
     let (from, back) = (source.to_str().expect("a path"), cluster.outside("back"));
     cluster.tool(&["cp", "-rp", from, ":/copy"]).expect_success();
     cluster.tool(&["cp", "-rp", ":/copy", ":/shared"]).expect_success();
     cluster.tool(&["cp", "-rp", ":/shared", back.to_str().expect("a path")]).expect_success();
     for copy in [&back, &cluster.at(1).join("copy")] {
-        shell("diff -r --no-dereference \"$A\" \"$B\"", &[("A", &source), ("B", copy)], LIMIT).expect_success();
+        shell("diff -r --no-dereference \"$A\" \"$B\"", &[("A", &source), ("B", copy)], PATIENCE).expect_success();
         for name in [strange.strip_prefix(&source).expect("within"), Path::new("small-1"), Path::new("sub")] {
             let [a, b] = [&source, copy].map(|root| fs::metadata(root.join(name)).expect("a file"));
             assert_eq!((a.mode(), a.mtime(), a.mtime_nsec()), (b.mode(), b.mtime(), b.mtime_nsec()), "{name:?}");
@@ -117,7 +115,7 @@ fn copies_are_complete_and_go_both_ways(cluster: &Cluster) {
     // The same tree through a mount: without a check, this would never end.
     let mounted = cluster.at(1).join("copy");
     refused(&["cp", "-r", mounted.to_str().expect("a path"), ":/copy/sub/again"], "into itself");
-    let hidden = shell("find \"$A\" \"$B\" -name '.keelfs-*'", &[("A", cluster.at(1)), ("B", &back)], LIMIT);
+    let hidden = shell("find \"$A\" \"$B\" -name '.keelfs-*'", &[("A", cluster.at(1)), ("B", &back)], PATIENCE);
     assert_eq!(hidden.expect_success().stdout, "", "a temporary file was left");
 }
 

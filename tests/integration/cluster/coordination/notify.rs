@@ -181,7 +181,7 @@ fn events_are_those_of_a_local_disk() {
                 if expected.iter().all(|event| remote.read().contains(event)) {
                     break;
                 }
-                std::thread::sleep(PATIENCE / 1200);
+                std::thread::sleep(Duration::from_millis(100));
             }
             seen.append(&mut remote.seen);
             // A mount merges writes.

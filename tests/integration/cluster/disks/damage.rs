@@ -3,7 +3,7 @@
 
 use crate::common::process::{Finished, run};
 use crate::common::random::{self, Rng};
-use crate::common::{Cluster, wait_for};
+use crate::common::{Cluster, PATIENCE, wait_for};
 use keelfs::codec;
 use keelfs::fs::{Importer, Item};
 use keelfs::log::Log;
@@ -12,9 +12,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(120);
 /// The exit code for damaged data and diverged replicas.
 const DAMAGED: i32 = 75;
 
@@ -66,7 +64,7 @@ fn bury_entries(cluster: &Cluster) {
 }
 
 fn keelfs(arguments: &[&str]) -> Finished {
-    run(Command::new(env!("CARGO_BIN_EXE_keelfs")).args(arguments), None, LIMIT)
+    run(Command::new(env!("CARGO_BIN_EXE_keelfs")).args(arguments), None, PATIENCE)
 }
 
 fn check(cluster: &Cluster, option: &str) -> Finished {

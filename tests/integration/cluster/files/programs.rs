@@ -1,11 +1,8 @@
 //! Ordinary programs, unchanged, on three mounts.
 
-use crate::common::Cluster;
 use crate::common::process::{Finished, shell};
+use crate::common::{Cluster, TEST_LIMIT};
 use std::path::Path;
-use std::time::Duration;
-
-const LIMIT: Duration = Duration::from_secs(600);
 
 /// What users try first. Each script works on one mount and checks the others; at the end the contents of all three are
 /// compared.
@@ -32,5 +29,5 @@ fn run(cluster: &Cluster, what: &str, script: &str) -> Finished {
         ("OUTSIDE", &cluster.outside("")),
         ("SOURCE", Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))),
     ];
-    shell(script, &variables, LIMIT).expect_success()
+    shell(script, &variables, TEST_LIMIT).expect_success()
 }

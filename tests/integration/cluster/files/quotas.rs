@@ -3,7 +3,7 @@
 use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::process::{Finished, run};
 use crate::common::xattr::{self, errno};
-use crate::common::{Cluster, wait_for};
+use crate::common::{Cluster, PATIENCE, wait_for};
 use rustix::io::Errno;
 use serde_json::{Value, json};
 use std::fs;
@@ -11,10 +11,8 @@ use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
-use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
-const LIMIT: Duration = Duration::from_secs(90);
 
 /// [N12]
 #[test]
@@ -83,7 +81,7 @@ fn a_quota_holds_on_all_mounts() {
         "1T",
         ".",
     ]);
-    let refused = run(user.current_dir(&there), None, LIMIT);
+    let refused = run(user.current_dir(&there), None, PATIENCE);
     assert!(refused.stderr.contains("not permitted"), "{}", refused.stderr);
 
     kernel::with(SHARED_MAPPINGS, || lost_stores_are_logged(&cluster, "team/mapped"));
@@ -121,5 +119,5 @@ fn lost_stores_are_logged(cluster: &Cluster, name: &str) {
 }
 
 fn command(program: &str, paths: &[&std::path::Path]) -> Finished {
-    run(Command::new(program).args(paths).env("LC_ALL", "C"), None, LIMIT)
+    run(Command::new(program).args(paths).env("LC_ALL", "C"), None, PATIENCE)
 }

@@ -5,14 +5,12 @@ mod guides;
 mod links;
 pub mod machines;
 
-use crate::common::keelfs;
 use crate::common::process::run;
+use crate::common::{PATIENCE, keelfs};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(300);
 /// Printed after each command.
 const SEPARATOR: &str = "--- next command\n";
 const AS_AFTER_SETUP: &str = include_str!("cluster.sh");
@@ -137,7 +135,7 @@ fn expect_the_shown_output(name: &str, preparation: &str) {
         .env("LC_ALL", "C")
         .env_remove("KEELFS_NODES")
         .env_remove("KEELFS_TLS");
-    let output = run(&mut shell, None, LIMIT).stdout.replace(home.path().to_str().expect("a path"), "/home/me");
+    let output = run(&mut shell, None, PATIENCE).stdout.replace(home.path().to_str().expect("a path"), "/home/me");
     println!("{output}");
     let printed: Vec<&str> = output.split(SEPARATOR).collect();
     assert_eq!(printed.len(), commands.len() + 1, "the shell did not reach the end");
@@ -158,7 +156,7 @@ fn commands_in_the_text_are_valid() {
             let words: Vec<&str> = command.split(' ').collect();
             if words[0] == "keelfs" {
                 let own_words = words[1..].iter().take_while(|word| **word != "--");
-                run(keelfs().args(own_words).arg("--help"), None, LIMIT).expect_success();
+                run(keelfs().args(own_words).arg("--help"), None, PATIENCE).expect_success();
             } else if (words[0].starts_with("scripts/") || words[0].starts_with("tests/run/")) && words.len() > 1 {
                 let script = page(words[0]);
                 let unknown: Vec<_> =

@@ -3,7 +3,7 @@
 
 use crate::cluster::manual::{examples, page};
 use crate::common::process::run;
-use crate::common::{Cluster, free_ports, keelfs, wait_for};
+use crate::common::{Cluster, PATIENCE, free_ports, keelfs, wait_for};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,9 +12,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const NODES: u64 = 3;
 const PASSWORD: &str = "swordfish";
 /// `any:swordfish`, in base64.
@@ -42,7 +40,7 @@ impl Monitored {
         let mut command = keelfs();
         command.arg("mount").arg(monitored.cluster.address(1)).arg(&monitored.mount).args(["-o", &options]);
         command.arg("--background").arg("--log").arg(monitored.cluster.outside("mount.log"));
-        run(&mut command, None, LIMIT).expect_success();
+        run(&mut command, None, PATIENCE).expect_success();
         monitored
     }
 
@@ -165,11 +163,11 @@ fn strangers_are_refused(monitored: &Monitored) {
 
 fn promtool_accepts_everything(monitored: &Monitored, manual: &str) {
     for metrics in [monitored.of_node(1), monitored.of_mount()] {
-        run(Command::new("promtool").args(["check", "metrics"]), Some(&metrics), LIMIT).expect_success();
+        run(Command::new("promtool").args(["check", "metrics"]), Some(&metrics), PATIENCE).expect_success();
     }
-    run(Command::new("promtool").args(["check", "rules"]).arg(contrib("keelfs.rules.yml")), None, LIMIT)
+    run(Command::new("promtool").args(["check", "rules"]).arg(contrib("keelfs.rules.yml")), None, PATIENCE)
         .expect_success();
-    run(Command::new("promtool").args(["test", "rules"]).arg(contrib("keelfs.tests.yml")), None, LIMIT)
+    run(Command::new("promtool").args(["test", "rules"]).arg(contrib("keelfs.tests.yml")), None, PATIENCE)
         .expect_success();
     let rules = fs::read_to_string(contrib("keelfs.rules.yml")).expect("the rules");
     let alerts: BTreeSet<&str> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();

@@ -1,8 +1,9 @@
 //! What stops before the mount, and starts after it. Each test is a script in `order`, with mocks of Docker and of the
 //! services. `tests/machines/order` has the real ones.
 
-use crate::cluster::manual::machines::{COMMAND_LIMIT, Machines};
+use crate::cluster::manual::machines::Machines;
 use crate::cluster::shell::FUNCTIONS;
+use crate::common::PATIENCE;
 use crate::common::process::run;
 use std::fs;
 use std::process::Command;
@@ -12,7 +13,7 @@ const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/clu
 fn play(name: &str) {
     let Some(machines) = Machines::start(1) else { return };
     let home = machines.files(1).join("srv/home");
-    run(Command::new("cp").args(["-r", SOURCE]).arg(&home), None, COMMAND_LIMIT).expect_success();
+    run(Command::new("cp").args(["-r", SOURCE]).arg(&home), None, PATIENCE).expect_success();
     let script = format!("{FUNCTIONS}\nsource order/functions.sh\nsource order/{name}.sh\n");
     fs::write(home.join("script"), script).expect("a script");
     // A shutdown ends processes, so it must see only those of this test.

@@ -1,6 +1,7 @@
 //! Connections over a link that fails. Two machines are simulated by threads of this process with their own network
 //! namespaces. Needs root and `ip`.
 
+use crate::common::PATIENCE;
 use crate::common::process::run;
 use keelfs::net::{Caller, Handler, Identity, Link, Message, NetError, Purpose, Server, Start};
 use std::net::SocketAddr;
@@ -12,11 +13,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 const FAR: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 99, 0, 2)), 7000);
-const COMMAND_LIMIT: Duration = Duration::from_secs(30);
 /// How long a link may be silent.
 const STALL: Duration = Duration::from_secs(10);
 /// Longer than a connection to a vanished peer may last.
-const PATIENCE: Duration = Duration::from_secs(90);
+const VANISHED_TIME: Duration = Duration::from_secs(90);
 
 const AT_ONCE: u8 = 1;
 const DURING_THE_STALL: u8 = 2;
@@ -43,7 +43,7 @@ type Cable = UnboundedSender<bool>;
 
 fn command(words: &str) {
     let words: Vec<&str> = words.split(' ').collect();
-    run(Command::new(words[0]).args(&words[1..]), None, COMMAND_LIMIT).expect_success();
+    run(Command::new(words[0]).args(&words[1..]), None, PATIENCE).expect_success();
 }
 
 /// Run this on a thread with its own network namespace.
@@ -99,14 +99,14 @@ fn between_two_machines(work: impl AsyncFnOnce(Cable) + Send + 'static) {
 
 async fn call(link: &Link, kind: u8, bytes: usize) -> Result<usize, NetError> {
     let message = Message { kind, header: Default::default(), body: vec![7; bytes].into() };
-    link.call(message, Instant::now() + PATIENCE).await.map(|answer| answer.body.len())
+    link.call(message, Instant::now() + VANISHED_TIME).await.map(|answer| answer.body.len())
 }
 
 async fn connected(purpose: Purpose) -> Link {
     // Requests of nodes are completed even if their connection breaks; those of clients are not.
     let own = identity((purpose != Purpose::Client).then_some(2));
     let link = Link::new(own, FAR, Some(1), purpose);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + VANISHED_TIME;
     while call(&link, AT_ONCE, 0).await.is_err() {
         assert!(Instant::now() < deadline, "no connection");
         sleep(Duration::from_millis(50)).await;

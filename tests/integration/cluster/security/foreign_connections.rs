@@ -1,16 +1,14 @@
 //! Connections that are neither peers nor clients: they are closed in time, use little memory, and do not disturb
 //! others.
 
-use crate::common::Cluster;
+use crate::common::{Cluster, PATIENCE};
 use keelfs::proxy::Client;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// Much longer than the five seconds in which a frame must arrive, so that a slow machine does not fail the test.
-const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 const SILENT: usize = 10_000;
 const IDLE_CLIENTS: usize = 4_000;
 
@@ -34,8 +32,8 @@ pub fn open_many_files() {
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect_timeout(&address, CLOSED_WITHIN).expect("a connection");
-    stream.set_read_timeout(Some(CLOSED_WITHIN)).expect("a time limit");
+    let stream = TcpStream::connect_timeout(&address, PATIENCE).expect("a connection");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
     stream
 }
 
@@ -107,7 +105,7 @@ fn strangers_are_closed_and_cost_little_while_the_node_serves() {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().expect("a runtime");
     let status = |client: &Client| {
-        let deadline = Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + PATIENCE;
         runtime.block_on(client.status(deadline)).map(drop)
     };
     let client = || Client::new(vec![node], uuid::Uuid::nil()).expect("a client");

@@ -15,9 +15,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-const SHORT: Duration = Duration::from_secs(60);
 /// The user `nobody`.
 const NOBODY: u32 = 65_534;
 
@@ -46,7 +44,7 @@ fn an_overlay_shows_a_layer_that_another_mount_has_closed(cluster: &Cluster) {
     let script = include_str!("permissions/overlay.sh");
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", script]).env("HERE", cluster.at(1)).env("THERE", cluster.at(2));
-    let read = run(&mut command, None, SHORT).expect_success();
+    let read = run(&mut command, None, PATIENCE).expect_success();
     assert!(read.stdout.ends_with(&"content\n".repeat(3)), "{}", read.stdout);
 }
 
@@ -58,7 +56,7 @@ fn an_overlay_keeps_privileges_until_a_user_writes(cluster: &Cluster) {
         fs::create_dir(&directory).expect("a directory");
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", include_str!("permissions/copy-up.sh")]);
-        run(command.current_dir(directory), None, SHORT).expect_success();
+        run(command.current_dir(directory), None, PATIENCE).expect_success();
     }
 }
 
@@ -83,7 +81,7 @@ impl Container {
     fn run(&self, directory: &Path, script: &str) -> Finished {
         let mut command = Command::new("nsenter");
         command.args(["-U", "-S", "0", "-G", "0", "-t", &self.0.id().to_string(), "sh", "-eux", "-c", script]);
-        run(command.current_dir(directory), None, SHORT)
+        run(command.current_dir(directory), None, PATIENCE)
     }
 }
 
@@ -136,7 +134,7 @@ fn attributes_of_other_programs_are_kept(cluster: &Cluster) {
     assert_eq!(xattr::list(&there), names);
     let by_nobody = |arguments: &[&str]| {
         let mut command = Command::new("setfattr");
-        run(command.args(arguments).arg(&there).uid(NOBODY).gid(NOBODY), None, SHORT)
+        run(command.args(arguments).arg(&there).uid(NOBODY).gid(NOBODY), None, PATIENCE)
     };
     by_nobody(&["-n", "user.DOSATTRIB", "-v", "x"]).expect_success();
     for arguments in [&["-n", "security.NTACL", "-v", "x"][..], &["-x", "security.NTACL"]] {
@@ -146,7 +144,7 @@ fn attributes_of_other_programs_are_kept(cluster: &Cluster) {
     let listed = |program: &[&str]| {
         let mut command = Command::new("setpriv");
         let all = ["getfattr", "--absolute-names", "-m", "-"];
-        run(command.args(program).args(all).arg(&there), None, SHORT).expect_success().stdout
+        run(command.args(program).args(all).arg(&there), None, PATIENCE).expect_success().stdout
     };
     assert!(listed(&["--nnp"]).contains("trusted.SGI_ACL_FILE"));
     let in_a_container = listed(&["--bounding-set=-sys_admin"]);
@@ -162,7 +160,7 @@ fn commands_accept_any_file_name(cluster: &Cluster) {
     fs::write(cluster.at(1).join(name), "content").expect("a write");
     let subcommand = |subcommand: &str, more: &[&str], path: &OsStr| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keelfs"));
-        run(command.arg(subcommand).args(more).args(["--node", &cluster.address(1)]).arg(path), None, SHORT)
+        run(command.arg(subcommand).args(more).args(["--node", &cluster.address(1)]).arg(path), None, PATIENCE)
     };
     let path = Path::new("/").join(name);
     assert_eq!(subcommand("read", &[], path.as_os_str()).expect_success().stdout, "content");
@@ -219,7 +217,7 @@ fn an_index_in_shared_memory_is_locked_by_one_mount(cluster: &Cluster) {
 /// Holds [L10].
 fn a_database_in_wal_mode_is_used_on_one_mount(cluster: &Cluster) {
     let sqlite = |node: u64, order: &str| {
-        run(Command::new("sqlite3").arg("-bail").arg(cluster.at(node).join("wal")).arg(order), None, SHORT)
+        run(Command::new("sqlite3").arg("-bail").arg(cluster.at(node).join("wal")).arg(order), None, PATIENCE)
     };
     sqlite(1, "pragma journal_mode=wal; create table t (n)").expect_success();
     let mut command = Command::new("sqlite3");

@@ -13,10 +13,6 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-
-/// How long a killed process may take to end.
-const DEATH: Duration = Duration::from_secs(30);
 
 /// A process that executes commands. Dropping it kills it.
 pub struct Agent {
@@ -110,15 +106,11 @@ impl Agent {
         signal_process(self.pid(), signal);
     }
 
-    /// Send SIGKILL. Panics if the process does not end within this time.
-    pub fn kill_within(mut self, limit: Duration) {
+    /// Send SIGKILL, and wait for the end of the process.
+    pub fn kill(mut self) {
         self.signal(Signal::KILL);
-        let ended = wait(&mut self.process, limit);
-        assert!(ended.is_some(), "process {} did not end within {limit:?} after it was killed", self.pid());
-    }
-
-    pub fn kill(self) {
-        self.kill_within(DEATH);
+        let ended = wait(&mut self.process, PATIENCE);
+        assert!(ended.is_some(), "process {} did not end after it was killed", self.pid());
     }
 
     /// Let the process exit without unlocking anything.
@@ -131,7 +123,7 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         let _ = self.process.kill();
-        let _ = wait(&mut self.process, DEATH);
+        let _ = wait(&mut self.process, PATIENCE);
     }
 }
 

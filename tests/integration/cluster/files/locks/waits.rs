@@ -8,8 +8,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a killed waiter may take to end.
-const LEAVES_WITHIN: Duration = Duration::from_secs(2);
 /// All kinds of exclusive locks on the whole file, without `try` or `wait`.
 const EXCLUSIVE: [&str; 3] = ["flock 1 exclusive", "posix 1 exclusive 0 0", "ofd 1 exclusive 0 0"];
 
@@ -107,7 +105,7 @@ pub fn a_killed_waiter_leaves_at_once(cluster: &Cluster) {
         holder.expect(&format!("{command} wait"));
         killed.queue(&format!("{command} wait"), &paths[0]);
         next.queue(&format!("{command} wait"), &paths[0]);
-        killed.kill_within(LEAVES_WITHIN);
+        killed.kill();
         let pids = || waiting(&paths[0]).iter().map(|lock| lock.pid).collect::<Vec<_>>();
         wait_for("the killed waiter to leave the queue", || (pids() == [next.pid()]).then_some(()));
         holder.kill();

@@ -4,11 +4,10 @@
 use crate::cluster::manual::machines::{ADMIN, GUIDES, Machines};
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::{FUNCTIONS, script, variable};
-use crate::common::Cluster;
 use crate::common::process::run;
+use crate::common::{Cluster, PATIENCE};
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/cluster/manual/guides");
 
@@ -21,7 +20,7 @@ fn follow(guide: &str, count: u8) {
     let shared = |name: &str| machines.files(ADMIN).with_file_name(name);
 
     // The mounts of a machine may hide the source, so the machines get a copy.
-    run(Command::new("cp").args(["-r", SOURCE]).arg(shared("guides")), None, Duration::from_secs(60)).expect_success();
+    run(Command::new("cp").args(["-r", SOURCE]).arg(shared("guides")), None, PATIENCE).expect_success();
     let examples = examples(&page(&name), "sh");
     for (number, example) in (1..).zip(&examples) {
         fs::write(shared(&format!("example-{number}")), &example.text).expect("an example");

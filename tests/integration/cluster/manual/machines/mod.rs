@@ -5,9 +5,9 @@
 mod procedures;
 
 use crate::cluster::shell::SOURCES;
-use crate::common::machine;
 use crate::common::process::{Finished, run, wait};
 use crate::common::wait_for;
+use crate::common::{TEST_LIMIT, machine};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// The examples of this page run in a test of their own.
@@ -30,7 +29,6 @@ pub const GUIDES: [&str; 6] = [
     "docs/exports.md",
     "docs/migration.md",
 ];
-pub const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 /// The machine on which the administrator enters the commands. The others are `keel1`, `keel2`, …
 pub const ADMIN: u8 = 0;
 const PROGRAMS: &str = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -51,7 +49,7 @@ pub struct Machines {
 }
 
 fn ip(line: &str) {
-    run(Command::new("ip").args(line.split(' ')), None, COMMAND_LIMIT).expect_success();
+    run(Command::new("ip").args(line.split(' ')), None, TEST_LIMIT).expect_success();
 }
 
 /// The package of the tested program. Building it takes seconds, so all tests share it.
@@ -60,7 +58,7 @@ static PACKAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/package"));
     command.args(["--no-install", "--program", env!("CARGO_BIN_EXE_keelfs")]);
     command.env("CARGO_TARGET_DIR", directory.path()).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
-    run(&mut command, None, COMMAND_LIMIT).expect_success();
+    run(&mut command, None, TEST_LIMIT).expect_success();
     fs::read(directory.path().join("keelfs.deb")).expect("the package")
 });
 
@@ -95,7 +93,7 @@ impl Machines {
     /// Gives a machine the basic commands of `uutils` or `busybox`, also for the scripts of the package.
     pub fn use_toolbox(&self, machine: u8, toolbox: &str) {
         let mut command = Command::new(format!("{SOURCES}/toolbox.sh"));
-        run(command.arg(toolbox).arg(self.files(machine).join("bin")), None, COMMAND_LIMIT).expect_success();
+        run(command.arg(toolbox).arg(self.files(machine).join("bin")), None, TEST_LIMIT).expect_success();
     }
 
     /// Makes the first machines a cluster, as docs/setup.md does.
@@ -190,7 +188,7 @@ impl Machines {
     /// Runs a script on a machine until one of its commands fails.
     pub fn run(&self, machine: u8, script: &str) -> Finished {
         let script = format!("cd {}\n{}{script}", self.root.path().display(), self.variables);
-        run(&mut self.command(machine, &["sh", "-euxc", &script]), None, COMMAND_LIMIT)
+        run(&mut self.command(machine, &["sh", "-euxc", &script]), None, TEST_LIMIT)
     }
 
     /// Like [`Self::run`], but the script must succeed. Later scripts get the variables that it exports.
@@ -240,8 +238,7 @@ impl Drop for Machines {
             }
             // Twice, because a shell may start a process meanwhile.
             for _ in 0..2 {
-                let running =
-                    run(Command::new("ip").args(["netns", "pids", &self.network(machine)]), None, COMMAND_LIMIT);
+                let running = run(Command::new("ip").args(["netns", "pids", &self.network(machine)]), None, TEST_LIMIT);
                 for pid in running.stdout.lines().filter_map(|line| rustix::process::Pid::from_raw(line.parse().ok()?))
                 {
                     let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
@@ -249,10 +246,10 @@ impl Drop for Machines {
             }
         }
         for holder in &mut self.holders {
-            wait(holder, COMMAND_LIMIT);
+            wait(holder, TEST_LIMIT);
         }
         for machine in (0..self.holders.len() as u8).rev() {
-            let _ = run(Command::new("ip").args(["netns", "delete", &self.network(machine)]), None, COMMAND_LIMIT);
+            let _ = run(Command::new("ip").args(["netns", "delete", &self.network(machine)]), None, TEST_LIMIT);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Runs the `sh` examples of the manual. Except for the setup step by step, each page gets a cluster from `keelfs setup`.
 
-use super::{ADMIN, COMMAND_LIMIT, GUIDES, Machines, RECIPES, ip};
+use super::{ADMIN, GUIDES, Machines, RECIPES, ip};
 use crate::cluster::manual::{Example, examples, page, pages};
 use crate::common::process::{Finished, wait};
-use crate::common::wait_for;
+use crate::common::{PATIENCE, wait_for};
 use std::fs;
 use std::process::Child;
 
@@ -195,7 +195,7 @@ impl Writers {
         machines.run(1, "touch /srv/shared/stop").expect_success();
         for (machine, mut writer) in (1..).zip(self.0) {
             assert!(
-                wait(&mut writer, COMMAND_LIMIT).is_some_and(|status| status.success()),
+                wait(&mut writer, PATIENCE).is_some_and(|status| status.success()),
                 "the program on machine {machine} failed"
             );
             let log = machines.run(machine, &format!("cat /srv/shared/log-{machine}"));

@@ -4,7 +4,7 @@
 mod browser;
 
 use crate::common::process::{Finished, run};
-use crate::common::{Cluster, free_ports, keelfs, wait_for};
+use crate::common::{Cluster, PATIENCE, free_ports, keelfs, wait_for};
 use browser::Browser;
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -15,9 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const MARKUP: &str = "<img src=x onerror=document.title='gone'> \"&amp;'";
 /// A line break, and a byte that is not UTF-8.
 const BYTES: &[u8] = b"two\nlines\xff";
@@ -32,7 +30,7 @@ struct Response {
 
 fn get(port: u16, path: &str) -> Response {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the address of the metrics");
-    stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("a request");
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).expect("a response");
@@ -67,7 +65,7 @@ fn create_files(root: &Path) {
     symlink("private", root.join("link")).expect("a link");
     for (entry, name) in [("u:4321:rw", "named"), ("o::-", "revoked")] {
         let mut command = Command::new("setfacl");
-        run(command.args(["-m", entry]).arg(root.join(name)), None, LIMIT).expect_success();
+        run(command.args(["-m", entry]).arg(root.join(name)), None, PATIENCE).expect_success();
     }
 }
 
@@ -176,7 +174,7 @@ fn top(cluster: &Cluster) {
         let program = keelfs().get_program().to_owned();
         let mut command = Command::new("bash");
         command.args(["-c", script]).env("TERM", "xterm").env("KEELFS", program).env("DIR", &directory);
-        run(&mut command, input, LIMIT).expect_success()
+        run(&mut command, input, PATIENCE).expect_success()
     };
     let report = cluster.keelfs(&["top", "--dir", directory.to_str().expect("a path")]).expect_success().stdout;
     assert!(
