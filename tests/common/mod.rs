@@ -43,7 +43,6 @@ pub struct Cluster {
     cs733_base: u16,
     /// Dropping it stops the watchdog.
     _watchdog: Sender<()>,
-    _share: machine::Share,
 }
 
 /// A row of `keelfs cluster status --json`.
@@ -65,12 +64,12 @@ impl Cluster {
     /// The same, with more arguments for `keelfs cluster start`.
     pub fn start_with(nodes: u64, mounted: impl IntoIterator<Item = u64>, more: &[&str]) -> Cluster {
         let mounted = mounted.into_iter().inspect(|_| needs_mounts());
-        let share = machine::share();
+        machine::reserve(nodes as usize);
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
         let mounts = mounted.map(|node| (node, root.path().join(format!("mnt{node}")))).collect();
         let base = free_ports();
         let watchdog = watchdog(root.path().join("cluster"));
-        let cluster = Cluster { root, mounts, cs733_base: base + 20, _watchdog: watchdog, _share: share };
+        let cluster = Cluster { root, mounts, cs733_base: base + 20, _watchdog: watchdog };
         let mut arguments: Vec<OsString> = words(&["start", "--nodes", &nodes.to_string()]);
         arguments.extend(words(&["--base-port", &base.to_string(), "--cs733-base-port", &(base + 20).to_string()]));
         for (node, path) in &cluster.mounts {

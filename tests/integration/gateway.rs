@@ -2,7 +2,7 @@
 
 use crate::common::cs733::Client;
 use crate::common::random::{Choose, Rng};
-use crate::common::{PATIENCE, free_address};
+use crate::common::{PATIENCE, free_address, machine};
 use keelfs::net::NetError;
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 use keelfs::raft::Timing;
@@ -22,6 +22,7 @@ struct TestNode {
 
 impl TestNode {
     fn start() -> TestNode {
+        machine::reserve(1);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let runtime = Runtime::new().expect("a runtime");
         let (data, address) = (directory.path().join("node"), free_address());

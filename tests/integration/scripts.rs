@@ -2,7 +2,7 @@
 //! apt-get.
 
 use crate::common::process::run;
-use crate::common::{PATIENCE, free_ports, skip};
+use crate::common::{PATIENCE, free_ports, machine, skip};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -153,6 +153,7 @@ fn a_target_directory_of_another_user_is_refused() {
 
 #[test]
 fn a_refused_mount_says_how_to_stop_the_nodes() {
+    machine::reserve(3);
     let Some(mut bash) = bash_in_namespaces() else { return };
     bash.env("KEELFS", env!("CARGO_BIN_EXE_keelfs")).env("PORT", free_ports().to_string());
     run_script(bash, "refused-mount.sh", &[]);

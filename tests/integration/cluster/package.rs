@@ -1,7 +1,7 @@
 //! The Debian package, installed with the real `dpkg` on a simulated machine, and what its service tells systemd.
 
 use crate::cluster::manual::machines::Machines;
-use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, process};
+use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, machine, process};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -109,6 +109,7 @@ fn receive(socket: &UnixDatagram) -> String {
 
 #[test]
 fn a_service_manager_learns_when_the_tree_is_usable() {
+    machine::reserve(2);
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can write to the top directory after keelfs init");
     }

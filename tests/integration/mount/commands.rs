@@ -4,7 +4,7 @@
 use super::strangers::as_other_user;
 use super::{free_address, start_node};
 use crate::common::kernel::SHARED_MAPPINGS;
-use crate::common::wait_for;
+use crate::common::{machine, wait_for};
 use keelfs::fuse::table::mounted_at;
 use keelfs::node::Node;
 use std::fs;
@@ -31,6 +31,7 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new() -> Cluster {
+        machine::reserve(1);
         crate::common::needs_mounts();
         let directory = tempfile::tempdir().expect("a temporary directory");
         fs::set_permissions(directory.path(), PermissionsExt::from_mode(0o755)).expect("a mode");

@@ -3,7 +3,7 @@
 
 use crate::cluster::backup::trees::GNU_TAR;
 use crate::common::process::{Finished, run};
-use crate::common::{Cluster, PATIENCE, keelfs, xattr};
+use crate::common::{Cluster, PATIENCE, keelfs, machine, xattr};
 use rustix::fs::{
     AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, makedev, mknodat,
     utimensat,
@@ -202,6 +202,7 @@ fn expect_consistent(top: &Path) {
 /// Holds [B1].
 #[test]
 fn a_tree_is_saved_under_load_and_restored_elsewhere() {
+    machine::reserve(2);
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can give files to others");
     }

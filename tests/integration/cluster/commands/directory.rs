@@ -1,7 +1,7 @@
 //! The directory of a local cluster: its name can be any bytes, and its lost files are restored.
 
 use crate::common::process::{Finished, run};
-use crate::common::{PATIENCE, free_ports, keelfs};
+use crate::common::{PATIENCE, free_ports, keelfs, machine};
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -33,6 +33,7 @@ impl Drop for Odd {
 
 #[test]
 fn a_cluster_restarts_without_its_configuration_file() {
+    machine::reserve(1);
     let odd = Odd { root: tempfile::tempdir().expect("a temporary directory") };
     let base = free_ports();
     let (port, cs733) = (base.to_string(), (base + 20).to_string());

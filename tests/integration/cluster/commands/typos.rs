@@ -1,7 +1,7 @@
 //! What a tired administrator types destroys nothing, and is understood if it has one meaning.
 
 use crate::cluster::shell::script;
-use crate::common::Cluster;
+use crate::common::{Cluster, machine};
 
 #[test]
 fn a_restore_deletes_only_what_was_meant() {
@@ -25,6 +25,7 @@ fn the_log_of_a_mount_says_why_a_value_was_refused() {
 
 #[test]
 fn the_subcommands_of_a_node_read_its_settings() {
+    machine::reserve(3);
     script(&Cluster::start(1, []), include_str!("typos/settings.sh"));
 }
 

@@ -1,6 +1,6 @@
 //! Two clusters on one machine that use the same mount point.
 
-use crate::common::{Cluster, is_mounted};
+use crate::common::{Cluster, is_mounted, machine};
 use std::fs;
 
 /// A second cluster with its own directory and the mount point of the first one. Dropping it destroys it.
@@ -34,6 +34,7 @@ impl Drop for Neighbour<'_> {
 
 #[test]
 fn mounts_of_another_cluster_are_left_alone() {
+    machine::reserve(2);
     let cluster = Cluster::start(1, [1]);
     let marker = cluster.at(1).join("whose");
     fs::write(&marker, "the first cluster's").expect("a write");

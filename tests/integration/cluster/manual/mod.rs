@@ -6,7 +6,7 @@ mod links;
 pub mod machines;
 
 use crate::common::process::run;
-use crate::common::{PATIENCE, keelfs};
+use crate::common::{PATIENCE, keelfs, machine};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -112,6 +112,7 @@ fn locks_events_and_transactions_work_as_their_page_shows() {
 /// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
 /// the shell. The `preparation` runs first, and must print nothing.
 fn expect_the_shown_output(name: &str, preparation: &str) {
+    machine::reserve(5);
     crate::common::needs_mounts();
     if !rustix::process::geteuid().is_root() {
         crate::common::skip("only root can create namespaces");

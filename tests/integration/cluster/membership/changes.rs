@@ -1,7 +1,7 @@
 //! Nodes join, leave and are replaced while programs write. Nodes with lost or old data must never vote again.
 
 use crate::common::process::Finished;
-use crate::common::{Cluster, ManualNode, wait_for};
+use crate::common::{Cluster, ManualNode, machine, wait_for};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -123,6 +123,7 @@ fn write_during<T>(mount: &Path, disturb: impl FnOnce(&dyn Fn()) -> T) -> T {
 /// FAULTS 26: under load, a node joins and becomes a voter, and the leader is removed.
 #[test]
 fn a_node_joins_under_load_and_gets_a_vote_and_the_leader_is_removed() {
+    machine::reserve(4);
     let cluster = Cluster::start(3, [1, 2, 3]);
     let leader = cluster.wait_for_leader(None);
     let (other, data, address) = (leader % 3 + 1, cluster.path("n4"), cluster.address(4));
@@ -160,6 +161,7 @@ fn a_node_joins_under_load_and_gets_a_vote_and_the_leader_is_removed() {
 /// working, although all nodes in its command line were removed.
 #[test]
 fn every_first_node_is_replaced_and_the_mount_goes_on() {
+    machine::reserve(6);
     let cluster = Cluster::start(3, [1]);
     let mut started = Vec::new();
     write_during(cluster.at(1), |more| {
@@ -266,6 +268,7 @@ fn a_wiped_node_and_old_copies_never_take_part_again() {
 /// member, so there is not a member that it could ask.
 #[test]
 fn a_lone_founder_is_told_by_those_that_came_later_that_it_has_forgotten_them() {
+    machine::reserve(3);
     let cluster = Cluster::start(1, []);
     let (data, alone, wiped) = (cluster.data(1), cluster.outside("alone"), cluster.path("wiped"));
     cluster.kill(&[1]);
@@ -295,6 +298,7 @@ fn a_lone_founder_is_told_by_those_that_came_later_that_it_has_forgotten_them() 
 /// members that it knows is running.
 #[test]
 fn who_missed_a_change_of_members_votes_with_those_of_now() {
+    machine::reserve(4);
     let cluster = Cluster::start(3, [1]);
     let write = |name: &str| fs::write(cluster.at(1).join(name), name).expect("a write");
     cluster.kill(&[3]);
@@ -312,6 +316,7 @@ fn who_missed_a_change_of_members_votes_with_those_of_now() {
 /// directory that is used for a second node.
 #[test]
 fn strangers_and_doubles_are_refused_and_harm_nobody() {
+    machine::reserve(4);
     let cluster = Cluster::start(3, [1]);
     let write = |name: &str| fs::write(cluster.at(1).join(name), name).expect("a write");
     cluster.kill(&[3]);
@@ -352,6 +357,7 @@ fn strangers_and_doubles_are_refused_and_harm_nobody() {
 /// working, complete changes that were begun, and accept the next one.
 #[test]
 fn leaders_die_while_the_membership_changes() {
+    machine::reserve(6);
     let cluster = Cluster::start(3, [1, 2, 3]);
     let mut joined: BTreeMap<u64, (String, ManualNode)> = BTreeMap::new();
     for (round, (promoting, removing)) in [(200, 30), (600, 150), (900, 250), (1300, 400)].into_iter().enumerate() {

@@ -1,7 +1,7 @@
 //! `serve --mount`: the mount appears before the cluster is up, works without its node, and hides the local directory.
 
 use crate::common::process::{Finished, run, wait};
-use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, mount_process, wait_for};
+use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, machine, mount_process, wait_for};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Signal, kill_process};
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ struct Machines {
 
 impl Machines {
     fn set_up() -> Machines {
+        machine::reserve(3);
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
         let machines = Machines { root, base: free_ports(), nodes: BTreeMap::new() };
         let members: Vec<String> = (1..=NODES).map(|node| format!("{node}={}", machines.address(node))).collect();

@@ -1,7 +1,7 @@
 //! Snapshots, with the programs that people use on them. Random trees go through them in [`super::backup::trees`].
 
 use crate::cluster::write_behind::run;
-use crate::common::{Cluster, PATIENCE, kernel};
+use crate::common::{Cluster, PATIENCE, kernel, machine};
 use keelfs::client::{Client, DifferenceKind, ErrorKind, RestoreOptions};
 
 /// Holds [S2].
@@ -70,6 +70,7 @@ fn the_past_opens_to_nobody_by_a_move_or_a_chmod() {
 /// Holds [S1].
 #[test]
 fn a_snapshot_has_queued_changes_and_outlives_all_nodes() {
+    machine::reserve(3);
     run(&Cluster::start_with(1, [1], &["-o", "write-behind"]), include_str!("durable.sh"));
 }
 

@@ -1,7 +1,7 @@
 //! Worn files, and nodes that lack much data.
 
 use crate::cluster::shell::script;
-use crate::common::Cluster;
+use crate::common::{Cluster, machine};
 
 fn run(cluster: &Cluster, story: &str) {
     script(cluster, &[include_str!("functions.sh"), story].concat());
@@ -20,6 +20,7 @@ fn a_file_is_rewritten_while_a_mount_has_borrowed_it() {
 
 #[test]
 fn a_node_joins_on_a_slow_link_beside_a_writer_and_shows_its_progress() {
+    machine::reserve(3);
     crate::common::needs_mounts();
     run(&Cluster::start(1, []), include_str!("joining.sh"));
 }

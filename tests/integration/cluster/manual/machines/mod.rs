@@ -45,7 +45,6 @@ pub struct Machines {
     holders: Vec<Child>,
     /// The variables that the administrator has exported so far.
     variables: String,
-    _share: machine::Share,
 }
 
 fn ip(line: &str) {
@@ -70,11 +69,11 @@ impl Machines {
             crate::common::skip("only root can create network namespaces");
             return None;
         }
-        let share = machine::share();
+        machine::reserve(count.into());
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
-        let mut machines = Machines { root, number, holders: Vec::new(), variables: String::new(), _share: share };
+        let mut machines = Machines { root, number, holders: Vec::new(), variables: String::new() };
         fs::write(machines.root.path().join("keelfs.deb"), &*PACKAGE).expect("a copy of the package");
         for machine in ADMIN..=count {
             machines.connect(machine);

@@ -1,10 +1,11 @@
 //! Two data nodes and a witness. The scripts cover each row of the table of failures in docs/witness.md.
 
 use crate::cluster::shell::script;
-use crate::common::Cluster;
+use crate::common::{Cluster, machine};
 
 /// The scripts create a cluster of their own, on the free addresses.
 fn run(text: &str) {
+    machine::reserve(5);
     script(&Cluster::start(1, []), &format!("{}{text}", include_str!("functions.sh")));
 }
 

@@ -1,10 +1,11 @@
 //! Machines whose clock is wrong, and is corrected later. libfaketime shifts the clocks of single processes.
 
 use crate::cluster::shell::script;
-use crate::common::Cluster;
+use crate::common::{Cluster, machine};
 
 /// The scripts start their own node at `$NODE2`, because it needs another clock than the test.
 fn run(story: &str) {
+    machine::reserve(2);
     script(&Cluster::start(1, []), &[include_str!("functions.sh"), story].concat());
 }
 
