@@ -1,9 +1,8 @@
 //! A real cluster for tests: processes of the finished binary in a temporary directory, mounted through the kernel.
 //! When a test ends, also by a panic, all its processes are stopped and all its mounts unmounted.
 //!
-//! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other
-//! users, and those that mount call [`needs_mounts`]. Those that need more than Linux 6.1 say so
-//! through [`kernel`].
+//! A test that needs root or a program asks [`lacks`], and one that mounts calls [`needs_mounts`]. A test that needs
+//! more than Linux 6.1 says so through [`kernel`].
 
 pub mod cs733;
 pub mod kernel;
@@ -18,7 +17,7 @@ pub mod system;
 pub mod xattr;
 
 pub use ports::{free_address, free_ports};
-pub use skipping::{needs_mounts, skip};
+pub use skipping::{lacks, needs_mounts, skip};
 
 use process::{Finished, run};
 use rustix::process::Signal;

@@ -2,7 +2,7 @@
 //! apt-get.
 
 use crate::common::process::run;
-use crate::common::{PATIENCE, free_ports, machine, skip};
+use crate::common::{PATIENCE, free_ports, lacks, machine};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -82,9 +82,7 @@ fn run_script(mut bash: Command, name: &str, arguments: &[&str]) {
 
 /// A shell whose mounts and processes end with it.
 fn bash_in_namespaces() -> Option<Command> {
-    crate::common::needs_mounts();
-    if !rustix::process::geteuid().is_root() {
-        skip("only root can create namespaces");
+    if lacks("namespaces") {
         return None;
     }
     let mut bash = Command::new("unshare");

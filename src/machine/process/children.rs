@@ -365,7 +365,11 @@ mod tests {
         let script = "import ctypes, os, threading\n\
                       threading.Thread(target=lambda: os._exit(len(os.read(0, 1)))).start()\n\
                       ctypes.CDLL(None).pthread_exit(None)";
-        let mut child = Command::new("python3").args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
+        let Ok(mut child) = Command::new("python3").args(["-c", script]).stdin(Stdio::piped()).spawn() else {
+            // Not with `eprint!`: cargo hides that if the test passes.
+            let line = b"SKIPPED: the program python3 is missing (the last thread)\n";
+            return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
+        };
         let handle = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).unwrap();
         let daemon = Daemon { pid: child.id(), handle };
         while !fs::read_to_string(format!("/proc/{}/status", daemon.pid)).unwrap().contains("zombie") {

@@ -1,7 +1,7 @@
 //! The Debian package, installed with the real `dpkg` on a simulated machine, and what its service tells systemd.
 
 use crate::cluster::manual::machines::Machines;
-use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, machine, process};
+use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, lacks, machine, process};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -14,6 +14,9 @@ const BUILD_LIMIT: Duration = Duration::from_secs(3000);
 
 #[test]
 fn the_package_is_installed_upgraded_and_purged() {
+    if lacks("systemd-analyze") {
+        return;
+    }
     let Some(machines) = Machines::start(1) else { return };
     let run = |script: &str| machines.run(1, script).expect_success();
     run(include_str!("package/install.sh"));

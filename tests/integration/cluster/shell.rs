@@ -1,7 +1,7 @@
 //! Tests that are shell scripts, as an administrator would type them.
 
 use crate::common::process::run;
-use crate::common::{Cluster, TEST_LIMIT, keelfs};
+use crate::common::{Cluster, TEST_LIMIT, keelfs, lacks};
 use std::process::Command;
 
 /// The checks and other functions that every script can use.
@@ -15,19 +15,16 @@ pub fn variable(name: &str, text: &str) -> String {
     format!("{name}='{}'\n", text.replace('\'', r"'\''"))
 }
 
-/// Run a bash script after [`FUNCTIONS`]. The test is skipped unless root runs it.
+/// Run a bash script after [`FUNCTIONS`]. A line such as `# needs: root python3` skips the test on a machine that
+/// [`lacks`] one of these needs.
 ///
 /// * The working directory is that of the test. It contains `cluster`, and the mounts `mnt1` and so on.
 /// * `$NODE1` to `$NODE5` are addresses for nodes. Those that the cluster does not use are free for the script.
 /// * `keelfs` is the program under test, and connects to `$NODE1` by default.
 /// * `$SOURCES` is [`SOURCES`].
 pub fn script(cluster: &Cluster, text: &str) {
-    if !rustix::process::geteuid().is_root() {
-        return crate::common::skip("only root can set quotas and owners");
-    }
-    let mut commands = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    if commands.any(|line| ["mount", "unshare"].iter().any(|word| line.contains(word))) {
-        crate::common::needs_mounts();
+    if text.lines().filter_map(|line| line.strip_prefix("# needs: ")).any(lacks) {
+        return;
     }
     let programs = cluster.outside("bin");
     std::fs::create_dir(&programs).expect("a directory");

@@ -16,7 +16,7 @@ case $1 in
     *) echo "unknown toolbox: $1" >&2; exit 2 ;;
 esac
 if ! path=$(command -v "$program"); then
-    echo "$program is missing; scripts/test installs it" >&2
+    echo "$program is missing; scripts/test --slow installs it" >&2
     exit 1
 fi
 for command in $commands; do

@@ -31,7 +31,7 @@ mod races;
 mod sequences;
 mod tracepoint;
 
-use crate::common::{machine, rounds, skip};
+use crate::common::{lacks, machine, rounds, skip};
 use findings::Findings;
 use mounts::Mounts;
 use std::time::{Duration, Instant};
@@ -39,6 +39,9 @@ use tracepoint::Tracepoint;
 
 #[test]
 fn the_kernel_shows_every_completed_change() {
+    if lacks("setfacl") {
+        return;
+    }
     if !rustix::process::geteuid().is_root() {
         return skip("only root can become another user");
     }

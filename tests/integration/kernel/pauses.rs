@@ -3,11 +3,14 @@
 
 use super::tracepoint::Tracepoint;
 use crate::common::process::run;
-use crate::common::{Cluster, PATIENCE, skip};
+use crate::common::{Cluster, PATIENCE, lacks, skip};
 use std::process::Command;
 
 #[test]
 fn a_paused_reader_gets_no_false_zeros() {
+    if lacks("python3") {
+        return;
+    }
     let tracepoint = match Tracepoint::enable() {
         Ok(tracepoint) => tracepoint,
         Err(why) => return skip(&why),

@@ -2,6 +2,7 @@
 //! Cases that need several users run only as root.
 
 use super::{Mounted, caches};
+use crate::common::lacks;
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -17,6 +18,9 @@ const ACCESS: &str = "system.posix_acl_access";
 const DEFAULT: &str = "system.posix_acl_default";
 
 pub fn all(mounted: &Mounted) {
+    if lacks("setfacl") {
+        return;
+    }
     a_list_is_the_same_on_every_mount_and_in_every_copy(mounted);
     chmod_changes_the_mask(mounted);
     an_inherited_default_list_replaces_the_umask(mounted);
@@ -38,6 +42,9 @@ pub fn all(mounted: &Mounted) {
 /// The kernel keeps the old list, and a mount without a lease hears of no change. Holds [V1].
 #[test]
 fn a_list_that_changes_while_a_mount_is_idle_holds_under_a_new_name() {
+    if lacks("setfacl") {
+        return;
+    }
     crate::common::needs_mounts();
     crate::common::machine::in_own_process(|| {
         let mounted = Mounted::start();

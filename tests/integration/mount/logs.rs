@@ -2,7 +2,7 @@
 //! which the test provides the journal and syslog. Only root can make such a namespace.
 
 use super::commands::Cluster;
-use crate::common::PATIENCE;
+use crate::common::{PATIENCE, lacks};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
@@ -101,6 +101,9 @@ fn without_journal_and_syslog_each_mount_point_has_one_log_file() {
 /// Holds [V13].
 #[test]
 fn a_mount_that_cannot_see_descriptors_says_so_and_still_lowers_a_size() {
+    if lacks("perl") {
+        return;
+    }
     let Some(machine) = Machine::new() else { return };
     let output = machine.run(WITHOUT_PTRACE);
     assert!(output.contains("end: 7."), "{output}");

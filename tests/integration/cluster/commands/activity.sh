@@ -1,4 +1,5 @@
 # `sessions` and `top` show which mount makes the changes, and where.
+# needs: mounts
 
 export KEELFS_TLS=$PWD/cluster/keys/client
 mounted busy "$NODE1" -o "write-behind,notify,tls=$KEELFS_TLS"

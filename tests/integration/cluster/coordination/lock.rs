@@ -1,5 +1,6 @@
 use super::*;
 use crate::cluster::shell::SOURCES;
+use crate::common::lacks;
 
 const STUBBORN: &str = include_str!("lock/stubborn.sh");
 
@@ -107,6 +108,9 @@ fn a_new_leader_ends_nothing_and_signals_reach_the_command() {
 
 #[test]
 fn a_command_can_use_the_terminal() {
+    if lacks("python3") {
+        return;
+    }
     let cluster = Cluster::start(1, []);
     let lock = command(&cluster, "lock /l -- head -n1");
     let mut terminal = Command::new("python3");

@@ -1,13 +1,16 @@
 //! Ordinary programs, unchanged, on three mounts.
 
 use crate::common::process::{Finished, shell};
-use crate::common::{Cluster, TEST_LIMIT};
+use crate::common::{Cluster, TEST_LIMIT, lacks};
 use std::path::Path;
 
 /// What users try first. Each script works on one mount and checks the others; at the end the contents of all three are
 /// compared.
 #[test]
 fn ordinary_programs_work_and_all_mounts_show_the_same() {
+    if lacks("git sqlite3") {
+        return;
+    }
     let cluster = Cluster::start(3, [1, 2, 3]);
     run(&cluster, "files and directories", include_str!("programs/files.sh"));
     run(&cluster, "archives", include_str!("programs/archives.sh"));

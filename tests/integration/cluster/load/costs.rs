@@ -68,17 +68,13 @@ async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
 /// Holds [L10].
 #[test]
 fn common_programs_need_few_requests_of_the_kernel() {
-    let text = r#"
-        mounted behind "$NODE1" -o "write-behind,metrics=$NODE2"
-        python3 "$SOURCES/load/kernel_requests.py" behind mnt1 "$NODE2"
-    "#;
-    crate::cluster::write_behind::run(&Cluster::start(1, [1]), text);
+    script(&Cluster::start(1, [1]), include_str!("kernel-requests.sh"));
 }
 
 /// Holds [V12].
 #[test]
 fn no_path_waits_for_a_starved_job_that_has_finished_its_lookup() {
-    script(&Cluster::start(3, [1, 2]), r#"python3 "$SOURCES/load/starved_job.py" mnt1/app mnt2/app"#);
+    script(&Cluster::start(3, [1, 2]), include_str!("starved-job.sh"));
 }
 
 #[test]

@@ -1,4 +1,5 @@
 # Three idle mounts, a schedule of snapshots, and a file that expires in a week.
+# needs: root python3
 
 last_entry() {
     keelfs status --json --node "$NODE1,$NODE2,$NODE3" |

@@ -6,7 +6,7 @@ mod links;
 pub mod machines;
 
 use crate::common::process::run;
-use crate::common::{PATIENCE, keelfs, machine};
+use crate::common::{PATIENCE, keelfs, lacks, machine};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -91,6 +91,9 @@ fn the_tour_prints_what_its_page_shows() {
 
 #[test]
 fn the_cs733_protocol_responds_as_its_page_shows() {
+    if lacks("nc") {
+        return;
+    }
     expect_the_shown_output("docs/cs733.md", "");
 }
 
@@ -113,9 +116,7 @@ fn locks_events_and_transactions_work_as_their_page_shows() {
 /// the shell. The `preparation` runs first, and must print nothing.
 fn expect_the_shown_output(name: &str, preparation: &str) {
     machine::reserve(5);
-    crate::common::needs_mounts();
-    if !rustix::process::geteuid().is_root() {
-        crate::common::skip("only root can create namespaces");
+    if lacks("namespaces") {
         return;
     }
     let home = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");

@@ -3,7 +3,7 @@
 
 use crate::cluster::manual::{examples, page};
 use crate::common::process::run;
-use crate::common::{Cluster, PATIENCE, free_ports, keelfs, wait_for};
+use crate::common::{Cluster, PATIENCE, free_ports, keelfs, lacks, wait_for};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -113,9 +113,7 @@ fn prometheus_watches_a_cluster_as_the_manual_says() {
     the_manual_lists_every_metric(&monitored, &page("docs/metrics.md"));
     counters_rise_with_operations(&monitored);
     strangers_are_refused(&monitored);
-    if Command::new("promtool").arg("--version").output().is_err() {
-        crate::common::skip("promtool is missing; scripts/test unpacks it (Debian package: prometheus)");
-    } else {
+    if !lacks("promtool prometheus") {
         promtool_accepts_everything(&monitored, &manual);
         let prometheus = Prometheus::start(&monitored, &manual);
         prometheus.evaluates_the_dashboard(&monitored.mount.join("used"));

@@ -3,8 +3,8 @@
 
 use crate::cluster::manual::machines::Machines;
 use crate::cluster::shell::FUNCTIONS;
-use crate::common::PATIENCE;
 use crate::common::process::run;
+use crate::common::{PATIENCE, lacks};
 use std::fs;
 use std::process::Command;
 
@@ -35,5 +35,8 @@ fn what_has_failed_without_the_mount_starts_with_it() {
 
 #[test]
 fn a_remount_restarts_the_users_of_the_mount_and_nothing_else() {
+    if lacks("python3") {
+        return;
+    }
     play("remount");
 }

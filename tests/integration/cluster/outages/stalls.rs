@@ -1,8 +1,8 @@
 //! Connections over a link that fails. Two machines are simulated by threads of this process with their own network
 //! namespaces. Needs root and `ip`.
 
-use crate::common::PATIENCE;
 use crate::common::process::run;
+use crate::common::{PATIENCE, lacks};
 use keelfs::net::{Caller, Handler, Identity, Link, Message, NetError, Purpose, Server, Start};
 use std::net::SocketAddr;
 use std::process::Command;
@@ -116,10 +116,9 @@ async fn connected(purpose: Purpose) -> Link {
 
 #[test]
 fn a_link_that_stalls_for_ten_seconds_breaks_no_connection() {
-    if !rustix::process::geteuid().is_root() {
-        return crate::common::skip("only root can create namespaces");
+    if lacks("namespaces") {
+        return;
     }
-    crate::common::needs_mounts();
     between_two_machines(async |cable| {
         let link = connected(Purpose::Append).await;
         let stall = async {
@@ -140,10 +139,9 @@ fn a_link_that_stalls_for_ten_seconds_breaks_no_connection() {
 
 #[test]
 fn a_peer_that_vanishes_is_noticed_by_who_sends_and_by_who_only_waits() {
-    if !rustix::process::geteuid().is_root() {
-        return crate::common::skip("only root can create namespaces");
+    if lacks("namespaces") {
+        return;
     }
-    crate::common::needs_mounts();
     between_two_machines(async |cable| {
         let (waits, sends) = (connected(Purpose::Client).await, connected(Purpose::Append).await);
         let vanish = async {

@@ -1,4 +1,5 @@
 # A stopped node moves, and starts with new keys. Its data directory and its log still have the former address.
+# needs: python3
 
 export KEELFS_TLS=$PWD/cluster/keys/client
 authority=cluster/keys/authority

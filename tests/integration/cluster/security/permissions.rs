@@ -4,7 +4,7 @@
 use crate::cluster::files::locks::agent::Agent;
 use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::process::{Finished, run, wait};
-use crate::common::{Cluster, PATIENCE, wait_for, xattr};
+use crate::common::{Cluster, PATIENCE, lacks, wait_for, xattr};
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
 use rustix::io::Errno;
 use std::ffi::OsStr;
@@ -21,8 +21,8 @@ const NOBODY: u32 = 65_534;
 
 #[test]
 fn rights_are_those_of_a_local_disk() {
-    if !rustix::process::geteuid().is_root() {
-        return crate::common::skip("only root can give files to others");
+    if lacks("namespaces setfacl sqlite3 python3") {
+        return;
     }
     let cluster = Cluster::start(3, 1..=2);
     for node in 1..=2 {

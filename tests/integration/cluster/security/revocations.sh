@@ -1,4 +1,5 @@
 # A revocation reaches all nodes. Neither an old copy of the authority, nor an old list, nor a recovery undoes it.
+# needs: python3 openssl
 
 export KEELFS_TLS=$PWD/cluster/keys/client
 authority=cluster/keys/authority

@@ -1,4 +1,5 @@
 # Neither a move nor a chmod lets a user read old files that the user could not reach when the snapshot was taken.
+# needs: namespaces rsync
 
 as_user() {
     setpriv --reuid 1 --regid 1 --clear-groups "$@"

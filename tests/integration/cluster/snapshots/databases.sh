@@ -1,4 +1,5 @@
 # A restore does not replace the files of a running database, and its advice leads to the restored rows.
+# needs: root mounts sqlite3
 
 mounted behind "$NODE1" -o write-behind
 mkdir -p mnt1/app/{sql,pg/base,level,redis} mnt1/www

@@ -1,4 +1,5 @@
 # `--dry-run` changes nothing, and lists what the restore then does.
+# needs: root
 
 mkdir -p mnt1/app/{gone,kept}
 for file in gone/file kept/{same,written,chmodded} becomes-directory; do

@@ -1,4 +1,5 @@
 # A snapshot contains the changes that a mount had queued. It survives a restart, a replaced node, a recovery and a repair.
+# needs: root
 
 snapshot_is_intact() {
     keelfs read /old --snapshot s | cmp - old

@@ -1,4 +1,5 @@
 # `keelfs history`, `keelfs read --snapshot` and `keelfs snapshot restore` follow symbolic links in the same way.
+# needs: root
 
 mkdir mnt1/{one,two}
 echo good >mnt1/one/real

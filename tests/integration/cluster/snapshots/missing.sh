@@ -1,4 +1,5 @@
 # `snapshot restore --missing` damages nothing that exists, and says what it does.
+# needs: root sqlite3
 
 journals=(db-wal pg/pg_wal/0001 level/000003.log)
 if [ "$HAS_SHARED_MAPPINGS" = yes ]; then

@@ -1,4 +1,5 @@
 # With every mount option, ordinary programs read a snapshot, cannot change it, and do not enter it when they walk the tree.
+# needs: root mounts sqlite3 rsync
 
 # A tree with a large file, links, a long directory, an attribute, a program and a database.
 mkdir -p source/{sub,many}

@@ -1,4 +1,5 @@
 # Programs can create a real entry named `.snapshots`. It hides the snapshots of its directory until it is removed.
+# needs: root rsync
 
 chmod 755 .
 mkdir -p source/.snapshots

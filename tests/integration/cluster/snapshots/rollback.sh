@@ -1,4 +1,5 @@
 # The restore of a directory keeps the inodes of unchanged files, so their descriptors and watches stay valid.
+# needs: root mounts rsync inotifywait zstd
 
 mounted behind "$NODE1" -o write-behind
 mkdir -p behind/app/{html,conf,data/{a,b}}

@@ -1,4 +1,5 @@
 # A snapshot reveals no expiring file, no file of another user, and nothing outside the directory of a limited key.
+# needs: root mounts
 
 # as_user ID COMMAND…
 as_user() {

@@ -1,4 +1,5 @@
 # `keelfs snapshot restore` undoes what `keelfs snapshot diff` shows, and respects quotas, locks and watchers.
+# needs: root inotifywait
 
 written_metrics() {
     keelfs metrics | grep ^keelfs_written

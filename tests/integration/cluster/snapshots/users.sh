@@ -1,4 +1,5 @@
 # A restore names the mounts whose programs still use deleted or replaced files below its target, and no other mount.
+# needs: root mounts pgrep
 
 mounted user "$NODE1"
 mounted behind "$NODE1" -o write-behind

@@ -1,4 +1,5 @@
 # A program writes one page of a file, and reads another. That neither waits for the write, nor fetches the page again.
+# needs: mounts python3
 
 fetches() {
     keelfs metrics | awk -F '[" ]' '/^keelfs_request_duration_seconds_count/ && $2 ~ /^(leased_read|read_file)$/ { sum += $NF } END { print sum + 0 }'

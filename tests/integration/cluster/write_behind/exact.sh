@@ -1,4 +1,5 @@
 # Quotas, versions, locks and expiry are exact, although mnt1 has `write-behind`.
+# needs: root mounts
 
 borrows_for_writes() {
     for n in {1..9}; do

@@ -1,4 +1,5 @@
 # tar needs few log entries with `write-behind`. Other clients see the work of tar, cp, chown and rm at once.
+# needs: root mounts pgrep
 
 export KEELFS_TLS=$PWD/cluster/keys/client
 

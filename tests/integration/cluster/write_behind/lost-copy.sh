@@ -1,5 +1,6 @@
 # The manual's recipes "copy, sync, delete" keep the original if the queued copy is lost, with the commands of each toolbox.
 # The test sets $WITH_KEELFS and $WITH_DD to these recipes, with $MOUNT instead of /srv/shared.
+# needs: mounts pgrep coreutils busybox
 
 # for_each_run FUNCTION: calls the function with each toolbox and each recipe.
 for_each_run() {

@@ -1,4 +1,5 @@
 # A mount loses no queued change while the cluster has no majority.
+# needs: mounts
 
 mounted behind "$NODE1,$NODE2,$NODE3" -o write-behind=10s,timeout=5min
 start_writer behind/d

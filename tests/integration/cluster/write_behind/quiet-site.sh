@@ -1,4 +1,5 @@
 # A site makes four changes for each visitor, and then rests. After the first visitors, these changes are queued.
+# needs: mounts curl
 
 mkdir mnt1/sessions
 mounted site "$NODE1" -o "write-behind,metrics=$NODE2"

@@ -1,4 +1,5 @@
 # Each kind of client sees all writes that have returned on a busy mount. The test sets $CS733_PORT.
+# needs: mounts nc
 
 mounted behind "$NODE1" -o write-behind
 mounted pages "$NODE1" -o pages

@@ -1,5 +1,6 @@
 # The manual's cron job records a run only when the files of the run are durable, with the commands of each toolbox.
 # The test defines the function `job`, which is that recipe with $MOUNT instead of /srv/shared.
+# needs: mounts pgrep coreutils busybox
 
 mkdir mnt1/locks
 install "$SOURCES/write_behind/make-report.sh" bin/make-report

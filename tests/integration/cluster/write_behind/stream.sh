@@ -1,4 +1,5 @@
 # A large file arrives whole, although a node is killed while several requests of the mount are in flight.
+# needs: mounts
 
 head -c 48M /dev/urandom >source
 mounted behind "$NODE1,$NODE2,$NODE3" -o write-behind,timeout=5min

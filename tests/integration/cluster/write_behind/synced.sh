@@ -1,4 +1,5 @@
 # Data that a program has synced survives the end of its mount. Each paragraph writes 200 KiB.
+# needs: mounts python3 pgrep
 
 mkdir mnt1/d
 

@@ -1,4 +1,5 @@
 # When a program walks a tree, the mount borrows files ahead of the program, but none outside that tree.
+# needs: root mounts
 
 # Three trees lie side by side. The file `foreign` lists the inodes of the two that are not walked.
 mkdir -p source/{first,walked,neighbour}/{1..4}/{1..10}

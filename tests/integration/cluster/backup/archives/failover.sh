@@ -1,4 +1,5 @@
 # A restore with a limited key replaces a directory atomically, although a program reads there and the leader is killed.
+# needs: root mounts
 
 # The team's directory has a quota, and a large file with two names.
 export KEELFS_NODES=$NODE1,$NODE2,$NODE3

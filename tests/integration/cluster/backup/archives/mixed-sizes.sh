@@ -1,4 +1,5 @@
 # A backup of many small files with large files between them ends in time, and is complete.
+# needs: python3
 
 mkdir source
 python3 "$SOURCES/backup/archives/mixed_sizes.py"

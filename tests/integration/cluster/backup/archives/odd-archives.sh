@@ -1,4 +1,5 @@
 # An unusual archive is restored as tar would unpack it, or the error says what to do.
+# needs: bsdtar python3 xz
 
 # headers TYPE NAME…: prints an archive without data. Each header states a size of 1, except that of the name `f`.
 headers() {

@@ -1,4 +1,5 @@
 # `restore --only` takes one directory from an archive or a chain, and stores nothing else.
+# needs: root rsync zstd
 
 # The first names of the hard links are outside the directory, because a backup has the files of the top first.
 mkdir -p mnt1/{app/{photos/gone,photos-old},away/moved}

@@ -1,4 +1,5 @@
 # `keelfs restore` reads the archives of GNU tar, bsdtar and git.
+# needs: root setfacl git bsdtar zstd
 
 # describe DIRECTORY: prints the metadata and the checksums of the files.
 describe() {

@@ -1,4 +1,5 @@
 # A quota judges a restore by its result, not by the space that the restore needs meanwhile.
+# needs: root
 
 # /teams has no room for a second copy of its data, and /teams/a already exceeds its own quota.
 mkdir -p mnt1/links mnt1/teams/{a,b}

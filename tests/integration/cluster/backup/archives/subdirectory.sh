@@ -1,4 +1,5 @@
 # A mount of a subdirectory shows the directory that is now at its path.
+# needs: mounts
 
 mkdir -p mnt1/projects/web
 echo good >mnt1/projects/web/page

@@ -1,4 +1,5 @@
 # Functions for the scripts about `backup --data`.
+# needs: namespaces
 
 # rescue ARGUMENT…: as on a rescue machine, without a network, and with node 1 on a read-only mount.
 rescue() {

@@ -1,4 +1,5 @@
 # The files of a killed node are saved from its disk, which stays as it is.
+# needs: root
 
 keelfs mkdir /app
 echo old | keelfs write /app/file

@@ -8,7 +8,7 @@ mod manifest;
 
 use crate::common::process::run;
 use crate::common::random::{Choose, Rng};
-use crate::common::{Cluster, PATIENCE, keelfs, rounds};
+use crate::common::{Cluster, PATIENCE, keelfs, lacks, rounds};
 use bytes::Bytes;
 use commands::Maker;
 use keelfs::fs::{Answer, Command, Credentials, Ino, Query, Reply};
@@ -66,6 +66,9 @@ impl Tree {
 
 #[test]
 fn random_trees_are_restored_and_extracted_exactly() {
+    if lacks("python3 bsdtar xz") {
+        return;
+    }
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can extract owners and devices");
     }

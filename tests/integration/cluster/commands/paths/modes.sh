@@ -1,4 +1,5 @@
 # The subcommands give a file the owner, mode and access list that cp gives it on a local disk.
+# needs: root setfacl
 
 # permissions PATH: prints the owner, group, mode and access list.
 permissions() {

@@ -1,4 +1,5 @@
 # `keelfs backup --to` creates a private file, and replaces nothing but a regular file.
+# needs: root
 
 # The archive is private, even if an earlier attempt has left a readable file.
 umask 022

@@ -1,4 +1,5 @@
 # A path through a mount gets a hint, in whichever argument a path of the tree is wanted.
+# needs: root
 
 keelfs mkdir /app
 echo content | keelfs write /app/file

@@ -1,4 +1,5 @@
 # `keelfs join` accepts the address of another machine, but no address at which no node can listen.
+# needs: namespaces
 
 # This function runs in a network namespace that has no route to any of these addresses.
 try_addresses() {

@@ -1,4 +1,5 @@
 # A write that waits in a stopped node does not take effect after the next holder of the lock has begun.
+# needs: mounts
 
 # The lock is taken through the leader, and the mount writes through a follower.
 addresses=([1]="$NODE1" [2]="$NODE2" [3]="$NODE3")

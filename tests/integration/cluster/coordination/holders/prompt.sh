@@ -1,4 +1,5 @@
 # In an interactive shell, a command under `keelfs lock` can read an answer from the terminal.
+# needs: python3
 
 # What is written to descriptor 3 is typed into that shell.
 cp "$SOURCES/coordination/holders/ask.sh" .

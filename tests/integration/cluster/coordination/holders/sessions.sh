@@ -1,4 +1,5 @@
 # Processes that a command starts in other process sessions end with the lock, unless they are daemons.
+# needs: pgrep
 
 end_late() {
     sleep 1

@@ -1,5 +1,6 @@
 # The manual's watcher lists the addresses of all services, and keeps its list while it cannot read them, with each toolbox.
 # The test sets $DISCOVER to that recipe, with `link` instead of /srv/shared, and with the list in the working directory.
+# needs: coreutils busybox
 
 mkdir mnt1/services
 for toolbox in "${TOOLBOXES[@]}"; do

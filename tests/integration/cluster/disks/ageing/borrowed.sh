@@ -1,4 +1,5 @@
 # The cluster rewrites a worn file while a mount with `write-behind` has borrowed it, and no write is lost.
+# needs: mounts python3
 
 mounted behind "$NODE1" -o write-behind
 python3 "$SOURCES/disks/ageing/overwrite.py" &

@@ -1,4 +1,5 @@
 # A new node catches up over a slow link while a client writes, and `keelfs status` shows its progress.
+# needs: namespaces tc
 
 # The first node has 24 MiB of data.
 private_network

@@ -1,4 +1,5 @@
 # The size of a snapshot includes the dead data that the snapshot keeps on the disk.
+# needs: root
 
 # Without rewriting, a file of 10 bytes keeps the whole write of 512 KiB.
 keelfs cluster stop

@@ -1,4 +1,5 @@
 # A rewritten file is still the file of the snapshot, although it has other extents.
+# needs: root
 
 keelfs cluster stop
 KEELFS_REWRITE=off keelfs cluster start

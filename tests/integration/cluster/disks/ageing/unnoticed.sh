@@ -1,4 +1,5 @@
 # The cluster rewrites files that were worn before it started. Programs, backups, watchers and snapshots see no change.
+# needs: root
 
 # Without rewriting, three files get 300 extents each.
 keelfs cluster stop

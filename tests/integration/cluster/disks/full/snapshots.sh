@@ -1,4 +1,5 @@
 # When the disks are full, the cluster deletes scheduled snapshots. It keeps manual snapshots, and names them.
+# needs: root
 
 # fill NAME SIZE
 fill() {

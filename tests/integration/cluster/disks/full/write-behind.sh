@@ -1,4 +1,5 @@
 # A mount with `write-behind` loses no accepted write when the disk of its node fills up.
+# needs: mounts
 
 mounted behind "$NODE1" -o write-behind
 start_writer behind/d

@@ -1,4 +1,5 @@
 # An LMDB database can be open on only one mount at a time.
+# needs: mounts mdb_load python3
 
 mounted other "$NODE1" -o write-behind
 mkdir -p mnt1/d/db

@@ -1,4 +1,5 @@
 # expiries PATH: prints each expiring name below the path, after the origin of its expiry.
+# needs: root python3
 expiries() {
     keelfs ttl --recursive "$1" --json |
         python3 -c 'import json, sys; print(*["own folder".split()[f["inside"]] + ":" + f["path"][len(sys.argv[1]):] for f in json.load(sys.stdin)])' "$1"

@@ -1,3 +1,4 @@
+# needs: mounts
 mounted behind "$NODE1" -o write-behind
 has_no_expiry() { refused 'No such attribute' attribute ttl "$1"; }
 

@@ -1,4 +1,5 @@
 # $ROWS is the manual's table. The folder's time to live is an hour for `f`, and two hours for a file that the command creates.
+# needs: vim rsync
 
 # outcome PATH
 outcome() {

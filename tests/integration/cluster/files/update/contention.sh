@@ -1,4 +1,5 @@
 # Each loop appends numbered lines to two files, of which one is too large for a single attribute. $KILLS leaders die meanwhile.
+# needs: mounts
 
 all=$NODE1,$NODE2,$NODE3,$NODE4,$NODE5
 mounted m0 "$all"

@@ -1,4 +1,5 @@
 # Each size takes another way to the cluster: one attribute, staged parts in one entry, and several entries.
+# needs: root mounts setfacl inotifywait
 
 mounted behind "$NODE1" -o write-behind
 chmod 755 .

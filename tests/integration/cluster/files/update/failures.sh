@@ -1,3 +1,4 @@
+# needs: root mounts
 mkdir mnt1/d
 echo old >mnt1/d/file
 version=$(attribute version mnt1/d/file)

@@ -1,4 +1,5 @@
 # $CAS and $REPLACE_IF are the manual's recipes for $file, with the program `filter` in place of sed. $PYTHON defines `update`.
+# needs: root mounts python3 coreutils busybox
 
 cat >bin/filter <<'END'
 #!/bin/sh

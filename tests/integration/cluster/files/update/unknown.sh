@@ -1,4 +1,5 @@
 # The followers stop while the command runs, so the leader stores the swap and cannot commit it.
+# needs: mounts python3
 
 leader=$(keelfs cluster status --json | python3 -c 'import json, sys; print(*[n["id"] for n in json.load(sys.stdin) if n["role"] == "leader"])')
 address=NODE$leader

@@ -5,7 +5,7 @@ use crate::cluster::manual::machines::{ADMIN, GUIDES, Machines};
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::{FUNCTIONS, script, variable};
 use crate::common::process::run;
-use crate::common::{Cluster, PATIENCE};
+use crate::common::{Cluster, PATIENCE, lacks};
 use std::fs;
 use std::process::Command;
 
@@ -51,6 +51,9 @@ fn a_witness_is_set_up_and_replaced() {
 /// Holds [B8].
 #[test]
 fn nightly_backups_survive_their_faults_and_lead_to_a_new_cluster() {
+    if lacks("zstd") {
+        return;
+    }
     follow("nightly", 3);
 }
 

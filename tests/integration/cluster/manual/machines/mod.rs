@@ -6,8 +6,8 @@ mod procedures;
 
 use crate::cluster::shell::SOURCES;
 use crate::common::process::{Finished, run, wait};
-use crate::common::wait_for;
 use crate::common::{TEST_LIMIT, machine};
+use crate::common::{lacks, wait_for};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -64,9 +64,7 @@ static PACKAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 impl Machines {
     /// `None`: this user cannot create namespaces. `KEELFS_TOOLBOX` names a toolbox for all machines.
     pub fn start(count: u8) -> Option<Machines> {
-        crate::common::needs_mounts();
-        if !rustix::process::geteuid().is_root() {
-            crate::common::skip("only root can create network namespaces");
+        if lacks("namespaces dpkg dpkg-shlibdeps nc pgrep") {
             return None;
         }
         machine::reserve(count.into());

@@ -3,7 +3,7 @@
 use super::{ADMIN, GUIDES, Machines, RECIPES, ip};
 use crate::cluster::manual::{Example, examples, page, pages};
 use crate::common::process::{Finished, wait};
-use crate::common::{PATIENCE, wait_for};
+use crate::common::{PATIENCE, lacks, wait_for};
 use std::fs;
 use std::process::Child;
 
@@ -44,11 +44,17 @@ fn a_cluster_is_used_as_the_manual_says() {
 
 #[test]
 fn a_cluster_is_used_with_uutils() {
+    if lacks("coreutils") {
+        return;
+    }
     use_a_cluster("uutils");
 }
 
 #[test]
 fn a_cluster_is_used_with_busybox() {
+    if lacks("busybox") {
+        return;
+    }
     use_a_cluster("busybox");
 }
 

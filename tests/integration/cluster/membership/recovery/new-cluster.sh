@@ -1,4 +1,5 @@
 # A new cluster has all features at once, although one of its three founding nodes never starts.
+# needs: root mounts
 
 for node in 1 2; do
     keelfs init --data "node-$node" --cluster 6f1c0fd0-6a3b-4c46-9f3c-0123456789ab --node "$node" \

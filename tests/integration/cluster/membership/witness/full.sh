@@ -1,3 +1,4 @@
+# needs: root mounts
 mount -t tmpfs -o size=2G tmpfs disk-b
 mount -t tmpfs -o size=2G tmpfs disk-w
 set_up

@@ -1,4 +1,5 @@
 # A cluster of the data nodes a and b, and the witness w. Their ids are 1, 2 and 3, and their data is in disk-NAME/data.
+# needs: mounts python3
 
 declare -A address=([a]=$NODE2 [b]=$NODE3 [w]=$NODE4 [c]=$NODE5) process=()
 # Clients name the witness first, as those on its machine do.

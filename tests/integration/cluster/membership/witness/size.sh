@@ -1,3 +1,4 @@
+# needs: root
 set_up
 
 # With the reserve.

@@ -1,7 +1,7 @@
 //! A real browser without a window, driven through the DevTools protocol: JSON messages that end in a NUL, on two
 //! pipes.
 
-use crate::common::PATIENCE;
+use crate::common::{PATIENCE, lacks};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -23,9 +23,7 @@ pub struct Browser {
 impl Browser {
     /// `None`: there is no Chromium on this machine.
     pub fn start() -> Option<Browser> {
-        let found = Command::new("sh").args(["-c", "command -v chromium"]).stdout(Stdio::null()).status();
-        if !found.is_ok_and(|status| status.success()) {
-            crate::common::skip("the status page was not opened in a browser; install the package chromium");
+        if lacks("chromium") {
             return None;
         }
         let profile = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");

@@ -4,7 +4,7 @@
 mod browser;
 
 use crate::common::process::{Finished, run};
-use crate::common::{Cluster, PATIENCE, free_ports, keelfs, wait_for};
+use crate::common::{Cluster, PATIENCE, free_ports, keelfs, lacks, wait_for};
 use browser::Browser;
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -128,6 +128,9 @@ fn shows_locks_without_private_names(root: &Path, port: u16) -> [fs::File; 2] {
 
 #[test]
 fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
+    if lacks("setfacl") {
+        return;
+    }
     let base = free_ports();
     let cluster = Cluster::start_with(3, [1], &["--metrics-base-port", &base.to_string()]);
     let port = base + 2;

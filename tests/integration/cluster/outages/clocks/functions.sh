@@ -1,4 +1,5 @@
 # Functions for the scripts about wrong clocks.
+# needs: root mounts faketime
 
 export KEELFS_NODES=$NODE2
 keelfs init --data data --address "$NODE2"

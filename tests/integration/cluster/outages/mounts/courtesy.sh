@@ -1,4 +1,5 @@
 # A silent mount keeps its queued changes and its locks until another client needs them.
+# needs: mounts pgrep
 
 take_lock() {
     exec 3>away/lock

@@ -1,4 +1,5 @@
 # Many programs wait on a mount with `hard`. The rest of the machine keeps working.
+# needs: namespaces python3
 
 mkdir srv
 mounted srv/shared "$NODE1" -o hard

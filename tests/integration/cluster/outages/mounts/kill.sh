@@ -1,4 +1,5 @@
 # A killed mount loses its queued changes. The next mount at that place refuses the programs that made those changes.
+# needs: namespaces pgrep
 
 # mount_again [OPTIONS]: waits for the end of the process $mount, and starts its successor.
 mount_again() {

@@ -1,4 +1,5 @@
 # Threads of the kernel do the work of all loop devices. A loss concerns the devices whose files had changes in the queue.
+# needs: root mounts python3 pgrep
 
 # attach FILE: creates the file, and a loop device for it. $device is that device.
 attach() {

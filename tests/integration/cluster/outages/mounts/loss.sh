@@ -1,4 +1,5 @@
 # A mount that has lost queued changes refuses the programs that made them, and continues for all other programs.
+# needs: namespaces python3 pgrep
 
 # This service loses nothing itself. It can sync its own file, but neither the damaged file nor the whole mount.
 save_state_later() {

@@ -1,4 +1,5 @@
 # A mount with `hard` is cut off for longer than the lifetime of a session. Nobody wants its files, so its programs only pause.
+# needs: namespaces sqlite3 python3 pgrep
 
 as_nobody() {
     setpriv --reuid nobody --regid nogroup --clear-groups "$@"

@@ -1,4 +1,5 @@
 # One child of a server loses changes. The whole server is refused, and programs that have nothing to do with it are not.
+# needs: namespaces python3 pgrep
 
 sync_directory_later() {
     mkdir away/other

@@ -1,4 +1,5 @@
 # After `keelfs recover`, the mounts of the old cluster end as if they were killed.
+# needs: mounts pgrep
 
 write_and_sync() {
     echo new >away/new

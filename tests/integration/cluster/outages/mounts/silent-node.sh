@@ -1,4 +1,5 @@
 # A mount turns from a silent node to another node before a write times out.
+# needs: mounts
 
 # One try at a node may take longer than this timeout.
 mounted away "$NODE1,$NODE2,$NODE3" -o timeout=8s

@@ -1,4 +1,5 @@
 # A mount on a slow link loses nothing while another client waits for its file.
+# needs: namespaces python3 tc
 
 # A node and a mount run in a network of their own.
 private_network

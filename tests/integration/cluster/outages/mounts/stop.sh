@@ -1,4 +1,5 @@
 # Nodes that stop at the same time first take the changes that mounts have queued.
+# needs: mounts pgrep
 
 mounted away "$NODE1,$NODE2,$NODE3" -o write-behind
 mount=$(mount_process away)

@@ -1,4 +1,5 @@
 # Another machine takes a lock of a mount that is cut off. That ends all locks of the mount, but the other programs see no error.
+# needs: namespaces python3 pgrep
 
 mounted_behind_cable hard
 mount=$(mount_process away)

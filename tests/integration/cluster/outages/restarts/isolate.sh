@@ -1,5 +1,6 @@
 # Runs story.sh in new namespaces and a new cgroup. Their end removes all its processes and mounts.
 # shellcheck shell=bash
+# needs: namespaces
 
 hierarchy=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)
 group=$(mktemp -d "$hierarchy$(sed -n 's/^0:://p' /proc/self/cgroup)/keelfs-test-XXXXXX")

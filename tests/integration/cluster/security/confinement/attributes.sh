@@ -1,4 +1,5 @@
 # An attribute of keelfs allows no change that the kernel would refuse as a system call.
+# needs: namespaces
 
 # move_conf DIRECTORY: renames DIRECTORY/conf, while mnt1/app/conf is a mount point. Needs a mount namespace of its own.
 move_conf() {

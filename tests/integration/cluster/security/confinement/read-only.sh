@@ -1,4 +1,5 @@
 # A read-only mount with `notify` refuses all changes, also through a writable bind mount.
+# needs: namespaces
 
 # in_bind_mount COMMAND…: needs a mount namespace of its own.
 in_bind_mount() {

@@ -1,4 +1,5 @@
 # An open connection ends when the node no longer trusts the client's authority, and when the client's certificate expires.
+# needs: mounts openssl
 
 node_keys=cluster/keys/node-1
 node=$(cat cluster/node-1.pid)

@@ -1,4 +1,5 @@
 # `keelfs status` and `keelfs doctor` report nodes that do not refuse the same keys.
+# needs: mounts
 
 export KEELFS_TLS=$PWD/cluster/keys/client
 export KEELFS_NODES=$NODE1,$NODE2,$NODE3

@@ -1,4 +1,5 @@
 # The subcommands work with a key that is limited to /teams/a, and show that directory as the root.
+# needs: root mounts
 
 keelfs keys client cluster/keys/authority team --path /teams/a
 export KEELFS_TLS=$PWD/team

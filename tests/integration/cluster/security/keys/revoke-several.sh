@@ -1,4 +1,5 @@
 # `keelfs keys revoke` revokes all certificates of a file, or none.
+# needs: openssl
 
 count_revoked() {
     openssl crl -in ours/revoked.pem -text | grep -c 'Serial Number'

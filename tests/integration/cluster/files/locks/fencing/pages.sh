@@ -1,4 +1,5 @@
 # What a killed command of `keelfs lock` has stored in a mapped file does not overwrite the data of the next holder.
+# needs: mounts python3 pgrep
 
 program=$SOURCES/files/locks/fencing/program.py
 mkdir away

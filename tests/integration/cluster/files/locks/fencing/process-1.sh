@@ -1,4 +1,5 @@
 # The command of a stopped `keelfs lock` ends in time, even if `keelfs lock` is process 1 of a container.
+# needs: namespaces pgrep
 
 # The command locks the local file `running` for as long as it runs.
 unshare --pid --fork --mount-proc --kill-child keelfs lock /l --ttl 4s -- flock running sleep 100 &

@@ -1,4 +1,5 @@
 # A mount is paused for longer than its session lasts. The programs that held locks there change nothing afterwards.
+# needs: mounts sqlite3 python3
 
 if [ "$HAS_SHARED_MAPPINGS" = yes ]; then
     journal_mode=wal

@@ -1,4 +1,5 @@
 # A write over a slow link completes, although a failing command of `keelfs lock` raises barriers all the time.
+# needs: namespaces tc
 
 # A node runs in a network of its own.
 private_network

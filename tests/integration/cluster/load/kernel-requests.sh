@@ -1,0 +1,4 @@
+# needs: mounts python3
+
+mounted behind "$NODE1" -o "write-behind,metrics=$NODE2"
+python3 "$SOURCES/load/kernel_requests.py" behind mnt1 "$NODE2"
