@@ -15,8 +15,8 @@ status_says() {
 }
 
 status_is_silent() {
-    ssh "$1" keelfs status >said 2>&1
-    ! grep nightly said
+    ssh "$1" keelfs status >said 2>&1 || return
+    no_match nightly said
 }
 
 # while_stopped COMMAND: each machine runs the command while no node runs.
