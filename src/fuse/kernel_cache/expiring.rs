@@ -36,7 +36,11 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.entries.get(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
+        self.get_at(key, Instant::now())
+    }
+
+    pub fn get_at(&self, key: &K, now: Instant) -> Option<&V> {
+        self.entries.get(key).filter(|(_, until)| *until > now).map(|(value, _)| value)
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {

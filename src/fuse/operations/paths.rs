@@ -7,6 +7,7 @@ use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
 use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino, Location, Query};
 use keelfs_proxy::ask;
+use std::time::Instant;
 
 impl Call {
     /// Wait until the kernel has no outdated name in this directory. A path goes on only after this reply.
@@ -58,7 +59,7 @@ impl Call {
             return false;
         }
         let name = CachedName { at, found: found.map(|found| found.ino) };
-        let is_wanted = names.policy().note_lookup(&name);
+        let is_wanted = names.policy().note_lookup(&name, Instant::now());
         if !is_wanted || !self.proxy().has_lease() {
             return false;
         }
@@ -115,7 +116,7 @@ impl Call {
         let parent = name.at.parent;
         let is_of_snapshots = name.at.name.as_bytes() == SNAPSHOTS || is_alias(parent) || parent.snapshot().is_some();
         let is_suitable = !is_of_snapshots
-            && !names.policy().is_contended(parent)
+            && !names.policy().is_contended(parent, Instant::now())
             && self.has_one_node(parent)
             && name.found.is_none_or(|ino| self.has_one_node(ino))
             && self.inodes().with(parent, |inode| inode.has_known_permissions()) == Some(true);

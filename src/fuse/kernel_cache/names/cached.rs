@@ -112,12 +112,12 @@ impl CachedNames {
         *awaited = named(grants, objects);
         let Some(objects) = objects else { return Vec::new() };
         for id in awaited {
-            policy.note_contention(id.parent);
+            policy.note_contention(id.parent, Instant::now());
         }
         let mut doubted = Vec::new();
         for object in objects {
             if let Object::Inode(ino) = object {
-                policy.note_change_by_other(*ino);
+                policy.note_change_by_other(*ino, Instant::now());
                 doubted.extend(grants.of_inode(*ino));
             }
         }
@@ -134,7 +134,7 @@ impl CachedNames {
 
     /// Wait until the kernel caches no name in this directory, and keep it so for some time.
     pub async fn vacate(&self, directory: Ino) {
-        self.policy().note_contention(directory);
+        self.policy().note_contention(directory, Instant::now());
         let ids = self.grants().in_directory(directory);
         self.ended(ids).await;
     }
@@ -161,7 +161,7 @@ impl CachedNames {
                 }
             }
             if begun.elapsed() >= SHORT_WAIT_TIME {
-                self.policy().note_wait(begun);
+                self.policy().note_wait(begun, Instant::now());
             }
             ids.retain(|id| is_awaited(&self.grants(), *id));
             if !ids.is_empty() {

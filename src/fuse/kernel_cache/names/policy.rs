@@ -27,34 +27,63 @@ pub struct Policy {
 
 impl Policy {
     /// Record a lookup. Returns whether its result should be cached.
-    pub fn note_lookup(&mut self, CachedName { at, found }: &CachedName) -> bool {
-        let now = Instant::now();
+    pub fn note_lookup(&mut self, CachedName { at, found }: &CachedName, now: Instant) -> bool {
         let hash = xxh3_64_with_seed(at.name.as_bytes(), at.parent.0);
-        let is_reused = self.looked_up.get(&hash).is_some();
+        let is_reused = self.looked_up.get_at(&hash, now).is_some();
         self.looked_up.insert(hash, (), now + REUSE_TIME);
-        let is_quiet = |ino| self.changed_by_others.get(&ino).is_none();
+        let is_quiet = |ino| self.changed_by_others.get_at(&ino, now).is_none();
         let is_paused = self.paused_until > Some(now);
-        is_reused && is_quiet(at.parent) && found.is_none_or(is_quiet) && !self.is_contended(at.parent) && !is_paused
+        is_reused
+            && is_quiet(at.parent)
+            && found.is_none_or(is_quiet)
+            && !self.is_contended(at.parent, now)
+            && !is_paused
     }
 
-    pub fn is_contended(&self, directory: Ino) -> bool {
-        self.contended.get(&directory).is_some()
+    pub fn is_contended(&self, directory: Ino, now: Instant) -> bool {
+        self.contended.get_at(&directory, now).is_some()
     }
 
-    pub fn note_change_by_other(&mut self, ino: Ino) {
-        self.changed_by_others.insert(ino, (), Instant::now() + QUIET_TIME);
+    pub fn note_change_by_other(&mut self, ino: Ino, now: Instant) {
+        self.changed_by_others.insert(ino, (), now + QUIET_TIME);
     }
 
-    pub fn note_contention(&mut self, directory: Ino) {
-        self.contended.insert(directory, (), Instant::now() + CONTENDED_TIME);
+    pub fn note_contention(&mut self, directory: Ino, now: Instant) {
+        self.contended.insert(directory, (), now + CONTENDED_TIME);
     }
 
     /// Somebody has been waiting for a name since this time. Waits that overlap count as one.
-    pub fn note_wait(&mut self, begun: Instant) {
-        let now = Instant::now();
+    pub fn note_wait(&mut self, begun: Instant, now: Instant) {
         if self.last_wait_end.is_some_and(|last| last < begun && begun < last + PAUSE_TIME) {
             self.paused_until = Some(now + PAUSE_TIME);
         }
         self.last_wait_end = Some(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keelfs_fs::{Location, Name};
+
+    #[test]
+    fn a_name_is_cached_while_it_is_reused_and_delays_nobody() {
+        let at = Location { parent: Ino(2), name: Name::new(b"name").unwrap() };
+        let name = CachedName { at, found: Some(Ino(3)) };
+        // In the future, because the maps sweep by the real clock.
+        let start = Instant::now() + Duration::from_secs(3600);
+        let time = |ms| start + Duration::from_millis(ms);
+        let lookups = |policy: &mut Policy, times: [u64; 3]| times.map(|ms| policy.note_lookup(&name, time(ms)));
+        let policy = &mut Policy::default();
+        assert_eq!(lookups(policy, [0, 1000, 1999]), [false, false, true]);
+        policy.note_change_by_other(Ino(3), time(2000));
+        assert_eq!(lookups(policy, [2001, 2999, 3000]), [false, false, true]);
+        policy.note_wait(time(3000), time(3040));
+        policy.note_wait(time(3020), time(3060));
+        assert!(policy.note_lookup(&name, time(3100)), "waits that overlap count as one");
+        policy.note_wait(time(3960), time(4000));
+        assert_eq!(lookups(policy, [8500, 8999, 9000]), [false, false, true]);
+        policy.note_contention(Ino(2), time(10_000));
+        assert_eq!(lookups(policy, [69_500, 69_999, 70_000]), [false, false, true]);
     }
 }
