@@ -4,6 +4,7 @@
 //! A test that needs root or a program asks [`lacks`], and one that mounts calls [`needs_mounts`]. A test that needs
 //! more than Linux 6.1 says so through [`kernel`].
 
+pub mod counts;
 pub mod cs733;
 pub mod kernel;
 pub mod linearizability;

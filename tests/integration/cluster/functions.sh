@@ -63,6 +63,11 @@ no_match() {
     exits_with 1 grep "$@"
 }
 
+# note_count WHAT COUNT LEAST MOST: for a count that depends on the machine's speed. See tests/common/counts.rs.
+note_count() {
+    echo "$2 $3 $4 $1" >>"${KEELFS_COUNTS:-/dev/null}"
+}
+
 # on_one_line COMMAND…: prints the words of the command's output, separated by spaces.
 on_one_line() {
     "$@" | xargs

@@ -2,6 +2,7 @@
 
 use crate::cluster::monitoring::metrics::value;
 use crate::cluster::shell::script;
+use crate::common::counts::note_count;
 use crate::common::{Cluster, PATIENCE};
 use keelfs::client::{ConnectOptions, ErrorKind};
 use std::fs::{self, File};
@@ -30,9 +31,9 @@ fn a_mount_sees_its_own_changes_without_being_told() {
     }
     // A lease is also renewed about seven times a second.
     let told = on_all_nodes("renew_lease") - before - 7.0 * started.elapsed().as_secs_f64();
-    assert!(told < 300.0, "{told} of 1000 changes");
+    note_count("notices: 1000 own changes", told.max(0.0), 0..=299);
     let leased = on_all_nodes("leased_query");
-    assert!(leased >= 500.0, "the mount had a lease for only {leased} queries");
+    note_count("queries under a lease: 1000 own changes", leased, 500..=5000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,10 +42,8 @@ async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
     let cluster = Cluster::start(3, []);
     let client = ConnectOptions::new().nodes(&cluster.address(1)).timeout(PATIENCE).connect().await.expect("a client");
     let mut version = client.write("/contended", "").await.expect("a file");
-    // On a busy machine, writers leave their queue and send their commands. So only some rounds must save commands.
-    let mut saving_rounds = 0;
-    for _ in 0..200 {
-        let before = requests(&cluster, 1, "submit");
+    let before = requests(&cluster, 1, "submit");
+    for _ in 0..10 {
         let swaps = (0..WRITERS).map(|writer| client.compare_and_swap("/contended", version, writer.to_string()));
         let results = futures_util::future::join_all(swaps).await;
         let winner = results.iter().position(Result::is_ok).expect("a winner");
@@ -54,15 +53,8 @@ async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
         let lost = results.iter().filter_map(|result| result.as_ref().err());
         let lost = lost.filter(|error| error.kind() == ErrorKind::VersionMismatch { current: version });
         assert_eq!(lost.count(), WRITERS - 1);
-        let sent = requests(&cluster, 1, "submit") - before;
-        if sent < (WRITERS / 2) as f64 {
-            saving_rounds += 1;
-        }
-        if saving_rounds == 10 {
-            return;
-        }
     }
-    panic!("only {saving_rounds} rounds have saved commands");
+    note_count("commands: 10 rounds of 50 swaps", requests(&cluster, 1, "submit") - before, 10..=249);
 }
 
 /// Holds [L10].
@@ -96,5 +88,5 @@ fn what_was_read_ahead_is_outdated_by_every_change() {
         assert!(piece[..length] == expected[at..expected.len().min(at + piece.len())], "at {at}");
     }
     let asked = requests(&cluster, 1, "leased_read") - before;
-    assert!(asked < 150.0, "{asked} requests for 193 reads");
+    note_count("fetches: 193 sequential reads", asked, 0..=149);
 }

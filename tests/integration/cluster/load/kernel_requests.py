@@ -1,6 +1,6 @@
 """HERE THERE METRICS: counts the requests that the kernel sends to one mount for the calls of common programs.
 
-The kernel's caches expire by the clock, and a busy machine can lose its lease. So each count has a few tries.
+Prints the arguments of note_count for each job.
 """
 
 import fcntl
@@ -10,12 +10,10 @@ import re
 import subprocess
 import sys
 import tarfile
-import time
 from collections.abc import Callable
 from http.client import HTTPConnection
 from pathlib import Path
 
-TRIES = 8
 FILES = 200
 
 
@@ -64,19 +62,12 @@ def rename_and_remove(top: Path) -> None:
         assert not file.exists()
 
 
-def expect(job: Callable[[Path], None], least: int, most: int) -> None:
-    counts = []
-    for attempt in range(TRIES):
-        top = Path(sys.argv[1], f"{job.__name__}-{attempt}")
-        top.mkdir()
-        before = requests()
-        job(top)
-        counts.append(requests() - before)
-        if least <= counts[-1] <= most:
-            print(job.__name__, counts)
-            return
-        time.sleep(1)
-    sys.exit(f"{job.__name__}: {counts} requests instead of {least} to {most}")
+def count(job: Callable[[Path], None], least: int, most: int) -> None:
+    top = Path(sys.argv[1], job.__name__)
+    top.mkdir()
+    before = requests()
+    job(top)
+    print(job.__name__, requests() - before, least, most)
 
 
 def a_cached_name_becomes_an_index() -> None:
@@ -94,8 +85,8 @@ def a_cached_name_becomes_an_index() -> None:
 
 
 if __name__ == "__main__":
-    expect(untar, 7 * FILES, 14 * FILES)
-    expect(serve_pages, 10, 200)
-    expect(update_table, 400, 600)
-    expect(rename_and_remove, 400, 1500)
+    count(untar, 7 * FILES, 14 * FILES)
+    count(serve_pages, 10, 200)
+    count(update_table, 400, 600)
+    count(rename_and_remove, 400, 1500)
     a_cached_name_becomes_an_index()

@@ -1,3 +1,4 @@
 # needs: root python3
 
-python3 "$SOURCES/load/starved_job.py" mnt1/app mnt2/app
+waits=$(python3 "$SOURCES/load/starved_job.py" mnt1/app mnt2/app)
+note_count 'waits for a starved job: 5 renames' "$waits" 0 2

@@ -1,6 +1,7 @@
 """HERE THERE: a job uses a directory on one mount, and then computes with hardly any processor time.
 
 The other mount renames that directory. A path beside the directory must not wait until the job has run.
+Prints how often the path has waited.
 """
 
 import os
@@ -64,4 +65,4 @@ def waits_for_job(here: Path, there: Path) -> bool:
 
 if __name__ == "__main__":
     waits = [waits_for_job(Path(sys.argv[1], str(n)), Path(sys.argv[2], str(n))) for n in range(ROUNDS)]
-    assert sum(waits) <= ROUNDS // 2, waits
+    print(sum(waits))

@@ -6,4 +6,4 @@ seq -f 'insert into t values(%g); select count(*) from t;' 100 >sql
 
 before=$(log_index)
 says 100 sqlite3 mnt1/db <sql
-entries_since "$before" -lt 400
+note_entries '100 inserts of SQLite' "$before" 399

@@ -17,9 +17,9 @@ for mount in behind mnt1; do
     fetched=$(fetches)
     python3 "$SOURCES/write_behind/write_and_read.py" $mount/data/table expected 400
     test "$fetched" -gt "$cold"
-    test $(($(fetches) - fetched)) -lt 200
+    note_count "fetches: 400 pages on $mount" $(($(fetches) - fetched)) 0 199
     if [ $mount = behind ]; then
-        entries_since "$index" -lt 200
+        note_entries '400 pages' "$index" 199
     fi
     cmp expected $mount/data/table
 done

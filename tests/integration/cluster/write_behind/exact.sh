@@ -1,16 +1,20 @@
 # Quotas, versions, locks and expiry are exact, although mnt1 has `write-behind`.
 # needs: root mounts
 
-borrows_for_writes() {
-    for n in {1..9}; do
-        echo "$n" >>"$1" || exit
-    done
-    says BORROWED keelfs sessions
-}
-
-# queue_writes FILE: writes until the mount queues. After a recall, the mount borrows nothing for a while.
+# queue_writes FILE: writes until the mount has borrowed files. The writer runs meanwhile, because an idle mount returns them.
 queue_writes() {
-    soon borrows_for_writes "$1"
+    rm -f stop
+    (
+        set +x
+        until [ -e stop ]; do
+            echo line >>"$1"
+        done
+        echo last >>"$1"
+    ) &
+    WRITER=$!
+    pids+=("$WRITER")
+    soon says BORROWED keelfs sessions
+    stop_writer
 }
 
 mounted other "$NODE1"
@@ -37,7 +41,7 @@ index=$(log_index)
 for _ in {1..20}; do
     refused busy setfattr -n keelfs.cas -v "$version"$'\nlate' other/d/a
 done
-entries_since "$index" -lt 20
+note_entries '20 lost swaps' "$index" 19
 
 # A lock excludes the other mount until it is released.
 queue_writes mnt1/d/b

@@ -29,7 +29,7 @@ for here in all/all team sub; do
     before=$(log_index)
     tar --xattrs -xf tree.tar -C "$here"
     tar -df tree.tar -C "$there"
-    entries_since "$before" -lt 450
+    note_entries "tar in $path" "$before" 449
 
     # A backup sees the copied files.
     cp -a "$here/source" "$here/copy"

@@ -5,11 +5,11 @@ log_index() {
     keelfs write /index /dev/null
 }
 
-# entries_since INDEX COMPARISON NUMBER: checks by how many entries the log has grown.
-entries_since() {
+# note_entries WHAT INDEX MOST: notes by how many entries the log has grown since the index.
+note_entries() {
     local now
     now=$(log_index)
-    test $((now - $1)) "$2" "$3"
+    note_count "entries: $1" $((now - $2)) 1 "$3"
 }
 
 # start_writer DIRECTORY: appends to DIRECTORY/log in the background, and returns when the mount has borrowed files. Line N of the

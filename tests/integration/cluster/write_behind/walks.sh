@@ -25,5 +25,6 @@ keelfs log cluster/node-1 --json >entries
 grep -oP '"Grant":\{[^}]*"inodes":\[\K[0-9,]*' entries >grants
 
 # Some grant has served more than three directories, and none has left the tree.
-awk -F, 'NF > 40' grants | grep -c .
+test -s grants
+note_count 'grants for several directories' "$(awk -F, 'NF > 40' grants | wc -l)" 1 50
 no_match -wFf foreign grants
