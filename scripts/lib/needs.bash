@@ -18,7 +18,10 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck disable=SC2034 # used by the scripts that source this
 target=${CARGO_TARGET_DIR:-$root/target}
 # shellcheck disable=SC2034 # used by the scripts that source this
-cargo_test=(cargo test --profile quick --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
+cargo_test=(cargo test --profile quick --locked --manifest-path "$root/Cargo.toml")
+# shellcheck source=scripts/lib/capacity.bash
+source "$root/scripts/lib/capacity.bash"
+export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$(build_jobs)}
 may_install=yes
 packages=()
 rust_version_min=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
@@ -74,6 +77,22 @@ install_needed() {
     if [ $ended != 0 ]; then
         say "cannot install the missing packages (the reason is above); $advice"
         exit $ended
+    fi
+    packages=()
+}
+
+# Like install_needed, for packages without which the script can go on. Leaves out those that this distribution does not have.
+install_if_possible() {
+    local package wanted=("${packages[@]}")
+    # Each subshell contains the exit of a failure.
+    if [ ${#wanted[@]} -gt 0 ] && ! (install_needed) && [ "$may_install" = yes ]; then
+        packages=()
+        for package in "${wanted[@]}"; do
+            if apt-get install --simulate "$package" &>/dev/null; then
+                packages+=("$package")
+            fi
+        done
+        [ ${#packages[@]} = ${#wanted[@]} ] || (install_needed) || true
     fi
     packages=()
 }
@@ -155,7 +174,7 @@ has_platform() {
 
 # build PROFILE [ARGUMENT…]: builds the program. Cargo shows its progress only on a terminal; elsewhere this prints a line each minute.
 build() {
-    local build=(cargo build --profile "$@" --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
+    local build=(cargo build --profile "$@" --locked --manifest-path "$root/Cargo.toml")
     local reporter ended=0
     if [ -t 2 ]; then
         "${build[@]}"

@@ -60,8 +60,8 @@ fn the_readme_starts_a_cluster_and_runs_the_tests() {
     assert_eq!(commands[1], "keelfs cluster start");
     assert!(stand_ins.0.path().join("release/keelfs").exists(), "the manual names this program");
     assert!(commands[2..].iter().all(|line| line.contains(" --profile quick ")), "{printed}");
-    for selection in ["--lib -p keelfs-fs ", "--lib -p keelfs ", "--test integration ", "--doc "] {
-        let runs = |line: &&str| line.starts_with("cargo test ") && line.contains(selection);
+    for selection in ["--lib ", "--test integration ", "--test posix"] {
+        let runs = |line: &&str| line.starts_with("cargo test ") && !line.contains("--no-run") && line.contains(selection);
         assert!(commands.iter().any(runs), "{selection} is missing: {printed}");
     }
 }
@@ -132,6 +132,16 @@ fn a_script_that_cannot_install_prints_commands_that_work() {
 }
 
 #[test]
+fn the_tests_run_although_tools_are_missing() {
+    first_start("missing_tools", &[&["scripts/test"]]);
+}
+
+#[test]
+fn the_load_is_bounded_by_the_cgroup_and_the_disk() {
+    run_script(Command::new("bash"), "capacity.sh", &[]);
+}
+
+#[test]
 fn a_typing_error_starts_no_build() {
     first_start("typing_error", &[START]);
 }
@@ -172,6 +182,7 @@ fn each_slow_test_exists() {
 fn the_tests_end_with_one_line_for_all_programs() {
     let stand_ins = StandIns::new(&[
         ("id", "echo 1000"),
+        ("apt-get", "true"),
         ("sudo", "true"),
         ("prometheus", "true"),
         ("promtool", "true"),

@@ -88,6 +88,18 @@ no_sudo() {
     builds_with 1.1000.0 "${command[@]}"
 }
 
+missing_tools() {
+    without coreutils vim
+    builds_with "$rust_version.0" "${command[@]}"
+    [ ! -e "$HOME/lists" ]
+    builds_with "$rust_version.0" "${command[@]}" --slow
+    command -v vim
+    # Another distribution.
+    without apt-get setfacl promtool
+    builds_with "$rust_version.0" "${command[@]}"
+    builds_with "$rust_version.0" "${command[@]}" --slow
+}
+
 typing_error() {
     local ended=0
     rm "$HOME/target/release/keelfs"

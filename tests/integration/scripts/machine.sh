@@ -67,13 +67,13 @@ follow_the_advice() {
 
 mkdir -p "$HOME/bin" "$HOME/target/release"
 for program in bash cat chmod cp dirname env flock grep id ln ls mkdir mknod mktemp mount nproc readlink renice rm sed setpriv sh sleep \
-    sort tac tee touch tr uname wc basename; do
+    sort tac tee touch tr uname wc basename stat; do
     ln -s "$(command -v $program)" "$HOME/bin/"
 done
 export PATH=$HOME/bin CARGO_TARGET_DIR=$HOME/target
 unset CARGO_HOME RUSTC RUSTUP_TOOLCHAIN
 
-mapfile -t programs < <(sed -n 's/^need\(_unpacked\)\? \([^ ]*\) .*/\2/p' scripts/cluster scripts/test)
+mapfile -t programs < <(sed -n 's/^ *need\(_unpacked\)\? \([^ ]*\) .*/\2/p' scripts/cluster scripts/test)
 for program in cc "${programs[@]}"; do
     mock "$program" true
 done
@@ -91,11 +91,14 @@ touch "$HOME/certificates"
 mock dpkg-query '[ -e ~/certificates ] && printf installed'
 mock curl '[ -e ~/certificates ] && echo "echo \$* >~/rustup-options && mkdir -p ~/.cargo && cp -r ~/new-rust ~/.cargo/bin"'
 cp "$HOME/bin/curl" "$HOME/curl"
+# As on Ubuntu 22.04, there is no package rust-coreutils.
 mock apt-get '
 [ "$1" != update ] || exec touch ~/lists
 [ -e ~/lists ] || exit 100
+case "$*" in *rust-coreutils*) exit 100 ;; *--simulate*) exit ;; esac
 for word; do
     case $word in
+        vim) cp ~/bin/getfattr ~/bin/vim ;;
         ca-certificates) touch ~/certificates ;;
         curl) cp ~/curl ~/bin/curl ;;
         fuse3) cp ~/bin/getfattr ~/bin/fusermount3 ;;
