@@ -61,7 +61,8 @@ fn the_readme_starts_a_cluster_and_runs_the_tests() {
     assert!(stand_ins.0.path().join("release/keelfs").exists(), "the manual names this program");
     assert!(commands[2..].iter().all(|line| line.contains(" --profile quick ")), "{printed}");
     for selection in ["--lib ", "--test integration ", "--test posix"] {
-        let runs = |line: &&str| line.starts_with("cargo test ") && !line.contains("--no-run") && line.contains(selection);
+        let runs =
+            |line: &&str| line.starts_with("cargo test ") && !line.contains("--no-run") && line.contains(selection);
         assert!(commands.iter().any(runs), "{selection} is missing: {printed}");
     }
 }

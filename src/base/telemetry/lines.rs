@@ -9,7 +9,8 @@ use std::time::Duration;
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 /// While the log keeps up, a caller waits so long for its line. So the line is there before the effect that it reports.
 const LINE_TIME: Duration = Duration::from_millis(5);
-const FLUSH_TIME: Duration = Duration::from_millis(200);
+/// The last line says why the process ends, so it is worth the wait for a busy machine or a slow disk.
+const FLUSH_TIME: Duration = Duration::from_secs(3);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { is_used: false, lines: VecDeque::new(), bytes: 0, dropped: 0 });
 static CHANGED: Condvar = Condvar::new();
@@ -44,7 +45,7 @@ impl Write for Lines {
         Ok(line.len())
     }
 
-    /// Waits only briefly.
+    /// Gives up if the log is stuck.
     fn flush(&mut self) -> Result<()> {
         CHANGED.wait_while_for(&mut QUEUE.lock(), |queue| queue.bytes > 0, FLUSH_TIME);
         Ok(())
