@@ -1,7 +1,7 @@
 //! Recreates a missing or damaged `cluster.toml` from the data of the nodes.
 //!
-//! Settings that only this file had are lost: the places of the mounts, and ports that were chosen for the cs733
-//! protocol or for metrics.
+//! Settings that only this file had come from the arguments: the places of the mounts, and the ports for the cs733
+//! protocol and for metrics.
 
 use super::layout::{cs733_of, mounts_for};
 use crate::cli::args::StartArgs;
@@ -10,6 +10,7 @@ use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::net::NodeAddress;
 use crate::node::DataDirectory;
+use std::net::SocketAddr;
 
 /// Write the file again. A damaged one is renamed and kept.
 pub fn rebuild(args: &StartArgs) -> ExitResult {
@@ -23,8 +24,10 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
         let Some(NodeAddress::At(address)) = directory.address().filter(|_| directory.node == id).cloned() else {
             return Err(ExitError::failed(format!("{} is the data of node {}", data.display(), directory.node)));
         };
-        let (cs733, mount) = (Some(cs733_of(id, address)), mounts.remove(&id));
-        nodes.push(NodeConfig { id, address, cs733, metrics: None, mount });
+        let above = |base: u16| SocketAddr::new(address.ip(), base.saturating_add(id as u16));
+        let cs733 = args.cs733_base_port.map_or_else(|| cs733_of(id, address), above);
+        let metrics = args.metrics_base_port.map(above);
+        nodes.push(NodeConfig { id, address, cs733: Some(cs733), metrics, mount: mounts.remove(&id) });
         clusters.push(directory.cluster);
     }
     clusters.dedup();

@@ -53,7 +53,7 @@ fn a_cluster_restarts_without_its_configuration_file() {
         let lost = odd.run(&["status"]);
         assert!(lost.status.is_some_and(|status| status.code() == Some(1)), "{}", lost.stderr);
         assert!(lost.stderr.contains("keelfs cluster start --dir"), "{}", lost.stderr);
-        odd.run(&["start", "--no-mount"]).expect_success();
+        odd.run(&["start", "--no-mount", "--cs733-base-port", &cs733]).expect_success();
         odd.run(&["status"]).expect_success();
     }
     odd.run(&["destroy", "--yes", "--json"]).expect_success();
