@@ -4,6 +4,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Once;
 use std::time::{Duration, Instant};
@@ -38,13 +39,31 @@ pub fn run(command: &mut Command, input: Option<&str>, limit: Duration) -> Finis
     let what = format!("{command:?}");
     let (mut stdout, mut stderr) = (file(), file());
     command.stdin(input.map_or_else(Stdio::null, |text| with(text).into()));
-    command.stdout(handle(&stdout)).stderr(handle(&stderr)).process_group(0);
-    let mut child = command.spawn().unwrap_or_else(|e| panic!("cannot run {what}: {e}"));
+    command.stdout(handle(&stdout)).stderr(handle(&stderr));
+    let mut child = in_new_session(command).spawn().unwrap_or_else(|e| panic!("cannot run {what}: {e}"));
     let status = wait(&mut child, limit);
     if status.is_none() {
         kill_group(&mut child);
     }
     Finished { what, status, stdout: text(&mut stdout), stderr: text(&mut stderr) }
+}
+
+/// Linux shares the processors equally between sessions (autogroups, in sched(7)), and each node has its own session.
+/// In the session of this process, the programs of all tests together would get as much time as one node.
+pub fn in_new_session(command: &mut Command) -> &mut Command {
+    let start_session = || {
+        // A command that runs twice has this hook twice, and the second call fails.
+        let _ = rustix::process::setsid();
+        Ok(())
+    };
+    // SAFETY: the hook makes one system call.
+    unsafe { command.pre_exec(start_session) }
+}
+
+/// Copy a program that the test will run. If this process wrote the file, a child of another test could inherit the
+/// descriptor for a moment, and the program would fail with ETXTBSY.
+pub fn install_program(source: &Path, target: &Path) {
+    run(Command::new("install").arg(source).arg(target), None, super::PATIENCE).expect_success();
 }
 
 /// Let all later children of this process begin with the default action for SIGHUP, SIGINT and SIGQUIT. Each cluster is
@@ -71,7 +90,7 @@ fn stop_passing_on_ignored_signals() {
 }
 
 /// Run a shell script that stops at the first command that fails. Standard error shows each command.
-pub fn shell(script: &str, variables: &[(&str, &std::path::Path)], limit: Duration) -> Finished {
+pub fn shell(script: &str, variables: &[(&str, &Path)], limit: Duration) -> Finished {
     let mut command = Command::new("sh");
     command.args(["-eux", "-c", script]);
     for (name, value) in variables {

@@ -1,10 +1,9 @@
 //! The scripts, and installing from the source, with programs that only print their arguments in place of cargo and
 //! apt-get.
 
-use crate::common::process::run;
+use crate::common::process::{install_program, run};
 use crate::common::{PATIENCE, free_ports, lacks, machine};
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -23,8 +22,9 @@ impl StandIns {
             let path = directory.path().join(name);
             fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
             let version = if *name == "cargo" { NEW_CARGO } else { "" };
-            fs::write(&path, format!("#!/bin/sh\n{version}\n{script}\n")).expect("a script");
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("an executable");
+            let source = directory.path().join("source");
+            fs::write(&source, format!("#!/bin/sh\n{version}\n{script}\n")).expect("a script");
+            install_program(&source, &path);
         }
         StandIns(directory)
     }

@@ -312,7 +312,7 @@ fn a_leader_that_was_paused_serves_nothing_stale() {
 fn no_command_waits_for_a_program_on_a_mount_that_hangs() {
     let cluster = Cluster::start(3, [1]);
     let program = cluster.at(1).join("sleep");
-    fs::copy("/usr/bin/sleep", &program).expect("a copy");
+    crate::common::process::install_program("/usr/bin/sleep".as_ref(), &program);
     let mut runs = std::process::Command::new(&program).arg("600").spawn().expect("a process");
     // A command that looks for node 2 inspects the other process first.
     cluster.restart(&[2]);
