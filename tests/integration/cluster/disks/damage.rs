@@ -25,31 +25,48 @@ fn log_of(cluster: &Cluster, node: u64) -> PathBuf {
     cluster.directory().join(format!("node-{node}/log"))
 }
 
-/// Flip a bit at each place where a node's log contains these bytes, or at the place that `at` returns for it.
-fn flip_at(cluster: &Cluster, node: u64, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) {
-    let mut found = 0;
-    for entry in fs::read_dir(log_of(cluster, node)).expect("a log") {
-        let path = entry.expect("a file").path();
-        let content = fs::read(&path).expect("its content");
-        let file = File::options().write(true).open(&path).expect("a file");
-        for place in keelfs::log::disk::rot::places(&content, bytes) {
-            let place = at(&content, place);
-            file.write_all_at(&[content[place] ^ 4], place as u64).expect("a flipped bit");
-            found += 1;
-        }
-    }
-    assert!(found > 0, "the log of node {node} does not contain these bytes");
+/// A byte in the log of a node.
+struct Place {
+    segment: PathBuf,
+    offset: u64,
 }
 
-fn flip(cluster: &Cluster, node: u64, bytes: &[u8]) {
-    flip_at(cluster, node, bytes, |_, place| place + 3);
+/// For each occurrence of these bytes in a node's log, the place that `at` returns.
+fn find_at(cluster: &Cluster, node: u64, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) -> Vec<Place> {
+    let mut places = Vec::new();
+    let files = fs::read_dir(log_of(cluster, node)).expect("a log").map(|entry| entry.expect("a file").path());
+    for segment in files.filter(|path| path.extension().is_some_and(|extension| extension == "seg")) {
+        let content = fs::read(&segment).expect("its content");
+        for found in keelfs::log::disk::rot::places(&content, bytes) {
+            places.push(Place { segment: segment.clone(), offset: at(&content, found) as u64 });
+        }
+    }
+    assert!(!places.is_empty(), "the log of node {node} does not contain these bytes");
+    places
+}
+
+fn flip(places: Vec<Place>) {
+    for Place { segment, offset } in places {
+        let file = File::options().read(true).write(true).open(segment).expect("a segment");
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, offset).expect("a byte");
+        file.write_all_at(&[byte[0] ^ 4], offset).expect("a flipped bit");
+    }
+}
+
+/// Flip a bit of these bytes on these nodes, after a restart has emptied their caches. The slow search comes first,
+/// because the scrub begins to repair some minutes after a start.
+fn restart_and_flip(cluster: &Cluster, nodes: &[u64], bytes: &[u8]) {
+    let places = nodes.iter().flat_map(|node| find_at(cluster, *node, bytes, |_, found| found + 3)).collect();
+    cluster.restart(nodes);
+    flip(places);
 }
 
 /// Flip a bit in the header of the record that contains these bytes.
 fn flip_in_header(cluster: &Cluster, node: u64, bytes: &[u8]) {
-    flip_at(cluster, node, bytes, |content, place| {
-        content[..place].windows(4).rposition(|word| word == b"kREC").expect("a record") + 20
-    });
+    flip(find_at(cluster, node, bytes, |content, found| {
+        content[..found].windows(4).rposition(|word| word == b"kREC").expect("a record") + 20
+    }));
 }
 
 /// Make the log three times as long. A new leader sends the second half of its log to find where the logs match. So an
@@ -94,9 +111,7 @@ fn damaged_file_data_is_never_served_and_is_mended_by_reading_it() {
     let content = noise(1, 3 << 20);
     fs::write(cluster.at(1).join("file"), &content).expect("a write");
     bury_entries(&cluster);
-    // After a restart, none of it is in memory.
-    cluster.restart(&[2]);
-    flip(&cluster, 2, &content[1_500_000..1_500_100]);
+    restart_and_flip(&cluster, &[2], &content[1_500_000..1_500_100]);
     wait_for("the repair of the record", || {
         // A mount leaves a node that has restarted or is slow. A new mount begins with node 2, and has nothing cached.
         let mount = cluster.mount("reader", 2, "ro");
@@ -107,8 +122,7 @@ fn damaged_file_data_is_never_served_and_is_mended_by_reading_it() {
     check(&cluster, "--data").expect_success();
 
     // The same range is damaged on all three nodes: reads of it fail, and no others.
-    cluster.restart(&[1, 2, 3]);
-    (1..=3).for_each(|node| flip(&cluster, node, &content[2_500_000..2_500_100]));
+    restart_and_flip(&cluster, &[1, 2, 3], &content[2_500_000..2_500_100]);
     let checked = check(&cluster, "--repair");
     assert_eq!(exit_code(&checked), Some(DAMAGED));
     assert!(checked.stdout.contains("bytes of /file") && checked.stderr.contains("from a backup"));
@@ -134,8 +148,7 @@ fn rot_in_the_log_is_mended_from_peers_or_the_node_refuses_to_start() {
     bury_entries(&cluster);
 
     // `check` finds the damage, and repairs it if asked.
-    cluster.restart(&[3]);
-    flip(&cluster, 3, &noise(4, 9000)[..100]);
+    restart_and_flip(&cluster, &[3], &noise(4, 9000)[..100]);
     let checked = check(&cluster, "--data");
     assert_eq!(exit_code(&checked), Some(DAMAGED));
     assert!(

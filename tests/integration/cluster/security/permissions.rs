@@ -21,7 +21,7 @@ const NOBODY: u32 = 65_534;
 
 #[test]
 fn rights_are_those_of_a_local_disk() {
-    if lacks("namespaces setfacl sqlite3 python3") {
+    if lacks("namespaces setfacl sqlite3 python3 getcap") {
         return;
     }
     let cluster = Cluster::start(3, 1..=2);

@@ -55,10 +55,10 @@ start_writer behind/d
 mkdir behind/d/lost
 exec 3<behind/d/lost
 for_each_run create_directory
-stop_writer
 
-# The node dies, so the copies stay in the queue.
+# The node dies, so the copies stay in the queue. The writer runs until then, because an idle mount returns its directories.
 keelfs cluster kill 1
+touch stop
 runs=()
 for_each_run start
 for run in "${runs[@]}"; do

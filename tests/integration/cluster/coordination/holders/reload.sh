@@ -2,8 +2,12 @@
 
 server() {
     trap 'touch reloaded' HUP
-    sleep 300 &
-    echo $! >worker
+    (
+        sleep 600 &
+        echo $! >worker
+        wait $!
+        kill -l $? >ended-by
+    ) &
     # SIGHUP interrupts the first wait.
     wait
     wait
@@ -19,7 +23,7 @@ soon test -s worker
 kill -HUP "$holder"
 soon test -e reloaded
 
-# `kill` fails if the worker has ended.
-sleep 0.5
-kill "$(cat worker)"
+# The first signal that reaches the worker ends it.
+kill -TERM "$(cat worker)"
 wait "$holder"
+is TERM cat ended-by

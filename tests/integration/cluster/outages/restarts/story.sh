@@ -37,6 +37,7 @@ printf 'data = "%s"\nmount = "%s/mnt"\n' "$data" "$PWD" >keelfs.toml
 keelfs init --config keelfs.toml --address "$NODE1"
 served node --data "$data"
 node=$!
+soon keelfs status
 
 # mount_at DIRECTORY OPTIONS: replaces a dead mount. Afterwards, $server is the process of the new mount.
 mount_at() {
