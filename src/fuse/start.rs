@@ -55,6 +55,9 @@ pub struct Unserved {
 impl Unserved {
     /// As [`fn@mount`], without serving requests. A mount in another namespace must be unmounted there.
     pub fn mount(at: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
+        if let Some(why) = kernel::obstacle() {
+            return Err(MountError::Refused { why });
+        }
         options.without_effect.iter().for_each(|(word, why)| mount::warn_without_effect(word, why));
         kernel::warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         // Opened outside the namespace, which may not have the device.

@@ -7,12 +7,21 @@ const MAPS_SINCE: (u32, u32) = (6, 6);
 /// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole
 /// mount. 0 means no limit.
 const REQUEST_TIMEOUTS: [&str; 2] = ["default_request_timeout", "max_request_timeout"];
+/// gVisor imitates Linux, and names this fixed time of its build.
+const GVISOR_BUILD: &str = "#1 SMP Sun Jan 10 15:06:54 PST 2016";
+
+/// Why no mount may be tried. The FUSE handshake would tell too late: until then, each reader of gVisor's mount table
+/// hangs, also the mount's own process.
+pub(crate) fn obstacle() -> Option<String> {
+    let is_gvisor = fs::read_to_string("/proc/version").ok()?.contains(GVISOR_BUILD);
+    is_gvisor.then(|| "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox".into())
+}
 
 /// One message for each problem, with its solution.
 pub fn warnings() -> Vec<String> {
     let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default().trim().to_owned();
     let seconds = |name: &str| read(&format!("fs/fuse/{name}")).parse().ok();
-    old_kernel(&read("kernel/osrelease")).into_iter().chain(request_timeouts(seconds)).collect()
+    old_kernel(&read("kernel/osrelease")).into_iter().chain(request_timeouts(seconds)).chain(obstacle()).collect()
 }
 
 fn old_kernel(release: &str) -> Option<String> {

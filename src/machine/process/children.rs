@@ -5,7 +5,7 @@
 //! A node's process is the one that runs `keelfs serve --data` on that directory. A mount's process is the one that
 //! runs `keelfs mount` for this cluster at that path. The name of the program file does not matter. Signals are sent
 //! through a pidfd that was opened before the process was checked, so they cannot reach a later process with the same
-//! number.
+//! number. A sandbox may have no pidfds; there the number has to do.
 //!
 //! In another mount namespace (a container), the same path may lead to another directory. So data directories are
 //! compared by device and inode, and paths only with processes in our mount namespace.
@@ -16,7 +16,7 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -43,11 +43,12 @@ pub enum Service {
     AnyMount,
 }
 
-/// A running `keelfs` process, identified by a pidfd.
+/// A running `keelfs` process.
 #[derive(Debug)]
 pub struct Daemon {
     pub pid: u32,
-    handle: OwnedFd,
+    /// `None`: the kernel has refused a pidfd.
+    handle: Option<OwnedFd>,
 }
 
 impl Daemon {
@@ -65,12 +66,16 @@ impl Daemon {
         if !serves(pid, service) {
             return None;
         }
-        let handle = pidfd_open(Pid::from_raw(pid as i32)?, PidfdFlags::empty()).ok()?;
+        let handle = pidfd_open(Pid::from_raw(pid as i32)?, PidfdFlags::empty()).ok();
         serves(pid, service).then_some(Daemon { pid, handle })
     }
 
     pub fn signal(&self, signal: Signal) -> ExitResult {
-        match pidfd_send_signal(&self.handle, signal) {
+        let sent = match &self.handle {
+            Some(handle) => pidfd_send_signal(handle, signal),
+            None => Pid::from_raw(self.pid as i32).map_or(Ok(()), |pid| kill_process(pid, signal)),
+        };
+        match sent {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(why) => Err(why).context(|| format!("cannot signal process {}", self.pid)),
         }
@@ -89,8 +94,14 @@ impl Daemon {
 
     /// Wait until the process has ended.
     pub async fn ended(self) {
+        let Some(handle) = self.handle else {
+            while self.runs() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            return;
+        };
         // SAFETY: the handle is moved into the `AsyncFd`, so it stays open while it is registered.
-        match unsafe { AsyncFd::register_with_interest(self.handle, Interest::READABLE) } {
+        match unsafe { AsyncFd::register_with_interest(handle, Interest::READABLE) } {
             Ok(handle) => drop(handle.readable().await),
             Err(why) => tracing::warn!("cannot watch process {}: {why}", self.pid),
         }
@@ -124,7 +135,12 @@ impl Daemon {
     /// The pidfd becomes readable when the last thread has exited, and all files are closed. The command line vanishes
     /// earlier, while the process still has its port and its data directory.
     fn runs(&self) -> bool {
-        poll(&mut [PollFd::new(&self.handle, PollFlags::IN)], Some(&Timespec::default())) != Ok(1)
+        let Some(handle) = &self.handle else {
+            let Ok(status) = fs::read_to_string(format!("/proc/{}/status", self.pid)) else { return false };
+            return proc::field(&status, "State:") != Some("Z (zombie)")
+                || proc::field(&status, "Threads:") != Some("1");
+        };
+        poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&Timespec::default())) != Ok(1)
     }
 }
 
@@ -371,7 +387,7 @@ mod tests {
             return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
         };
         let handle = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).unwrap();
-        let daemon = Daemon { pid: child.id(), handle };
+        let daemon = Daemon { pid: child.id(), handle: Some(handle) };
         while !fs::read_to_string(format!("/proc/{}/status", daemon.pid)).unwrap().contains("zombie") {
             std::thread::sleep(POLL_INTERVAL);
         }
