@@ -132,6 +132,18 @@ impl ClusterDir {
         self.config.nodes.iter().filter(|node| !DataDirectory::is_removed(&self.data(node.id)))
     }
 
+    /// A subcommand of `keelfs cluster` for this cluster, which the user can copy into a shell.
+    pub fn command(&self, arguments: &str) -> String {
+        // After `scripts/cluster`, the program is not in PATH.
+        let program = std::env::args_os().next().unwrap_or_else(|| "keelfs".into());
+        format!("{} cluster {arguments} --dir {}", shell_word(program.as_ref()), shell_word(&self.dir))
+    }
+
+    /// The commands that make all mounts again, with these arguments of `start`.
+    pub fn remount_command(&self, arguments: &str) -> String {
+        format!("{} && {} {arguments}", self.command("stop"), self.command("start"))
+    }
+
     pub fn config_file(&self) -> PathBuf {
         self.dir.join(FILE)
     }

@@ -28,6 +28,8 @@ use uuid::Uuid;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// Number of log lines in an error message.
 const LOG_LINES: usize = 8;
+/// What fusermount3 says on a file system that is not on its list, such as `/mnt/c` of WSL2.
+const FORBIDDEN_FILE_SYSTEM: &str = "mounting over filesystem type";
 
 /// The directory for a new cluster must be missing or empty.
 pub fn check_directory(dir: &Path) -> ExitResult {
@@ -76,9 +78,9 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
         let Some(path) = node.mount.as_ref().filter(|path| Some(*path) != wanted.get(&node.id)) else { continue };
         if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
-                "{} is mounted: run `keelfs cluster stop --dir {}` first",
+                "{} is mounted: run `{}` first",
                 path.display(),
-                shell_word(&cluster.dir)
+                cluster.command("stop")
             )));
         }
     }
@@ -89,6 +91,10 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
         prepare_mount(path)?;
     }
     for node in &mut cluster.config.nodes {
+        // A mount that has failed leaves its directory closed.
+        if let Some(path) = &node.mount {
+            points::reopen(path);
+        }
         node.mount = wanted.get(&node.id).cloned();
     }
     cluster.save()
@@ -143,9 +149,7 @@ pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
         1 => "1 node keeps running".to_owned(),
         count => format!("{count} nodes keep running"),
     };
-    // After `scripts/cluster`, the program is not in PATH.
-    let program = std::env::args_os().next().unwrap_or_else(|| "keelfs".into());
-    let stop = format!("{} cluster stop --dir {}", shell_word(program.as_ref()), shell_word(&cluster.dir));
+    let stop = cluster.command("stop");
     ExitError::new(error.exit, format!("{}\n{running}; to stop the cluster, run: {stop}", error.message))
 }
 
@@ -164,6 +168,24 @@ fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration)
     let mut starting =
         missing.iter().map(|(node, path)| start_mount(cluster, node, path)).collect::<ExitResult<Vec<_>>>()?;
     wait_for(cluster, &mut starting, deadline, |reports| unready_mounts(cluster, nodes, reports))
+        .map_err(|error| with_mount_advice(cluster, error))
+}
+
+/// The cluster keeps the places and options of its mounts, so a plain second start would fail in the same way.
+fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
+    if error.exit == Exit::Unavailable {
+        return error;
+    }
+    let (goal, arguments) = if error.message.contains(FORBIDDEN_FILE_SYSTEM) {
+        let nodes = cluster.nodes().filter(|node| node.mount.is_some());
+        let mounts: Vec<_> = nodes.map(|node| format!("--mount {}=\"$(mktemp -d)\"", node.id)).collect();
+        ("mount on another file system", mounts.join(" "))
+    } else if cluster.config.mount_options.iter().any(|option| option != "defaults") {
+        ("mount without the saved options", "-o defaults".into())
+    } else {
+        ("continue without a mount", "--no-mount".into())
+    };
+    ExitError::new(error.exit, format!("{}\nto {goal}, run: {}", error.message, cluster.remount_command(&arguments)))
 }
 
 fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
