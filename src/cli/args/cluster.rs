@@ -47,7 +47,8 @@ pub struct StartArgs {
     /// Mount node NODE at PATH; may be repeated [default: 1=./mnt]
     #[arg(long, value_name = "NODE=PATH", conflicts_with = "no_mount")]
     pub mount: Vec<MountAt>,
-    /// Options of the mounts, comma-separated, as for `keelfs mount`. They are kept, and apply when a mount is next made
+    /// Options of the mounts, comma-separated, as for `keelfs mount`. They replace the saved options, and apply when a
+    /// mount is next made; `-o defaults` removes all
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// Mount nothing

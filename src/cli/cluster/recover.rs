@@ -1,7 +1,7 @@
 //! Recreates a missing or damaged `cluster.toml` from the data of the nodes.
 //!
-//! Settings that only this file had come from the arguments: the places of the mounts, and the ports for the cs733
-//! protocol and for metrics.
+//! Settings that only this file had come from the arguments: the places and options of the mounts, and the ports for
+//! the cs733 protocol and for metrics.
 
 use super::layout::{cs733_of, mounts_for};
 use crate::cli::args::StartArgs;
@@ -42,8 +42,8 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
     }
     cluster.save()?;
     warn(&format!(
-        "{} was missing or damaged, and was written again from the data of the nodes; the places of the mounts are lost: use \
-         --mount if they were not those shown now",
+        "{} was missing or damaged, and was written again from the data of the nodes; the places and options of the \
+         mounts are lost: use --mount and -o if they were not those shown now",
         file.display()
     ));
     Ok(())

@@ -9,12 +9,11 @@ use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
 use crate::machine::cluster::start::{
     bring_up, check_directory, check_mount_point, create, remount, take_root_directory, with_running_nodes,
 };
-use crate::machine::cluster::status::report;
-use crate::machine::console::warn;
+use crate::machine::cluster::status::{mount_server, report};
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::mount::options::mount_options;
 use crate::machine::process::runtime::block_on;
-use crate::monitor::health::NodeReport;
 use crate::net::NodeId;
 use crate::node::CS733_WARNING;
 use std::fs;
@@ -54,14 +53,31 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
         warn(CS733_WARNING);
     }
     let reports = report(&cluster)?;
-    output.show(&reports, || summary(&cluster, &reports))
+    output.show(&reports, || table(&reports))?;
+    show_mounts(&cluster, output)
 }
 
-fn summary(cluster: &ClusterDir, reports: &[NodeReport]) -> String {
-    let mounts = cluster.config.nodes.iter().filter_map(|node| Some((node.id, node.mount.as_ref()?)));
-    let mut lines = vec![table(reports)];
-    lines.extend(mounts.map(|(id, path)| format!("mounted at {} (node {id})", path.display())));
-    lines.join("\n")
+/// A mount that was already running has the options of its own start, which may not be the saved ones.
+fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
+    let wanted = &cluster.config.mount_options;
+    let mounts: Vec<_> = cluster.nodes().filter_map(|node| Some((node.id, node.mount.as_ref()?))).collect();
+    let mut is_outdated = false;
+    for (id, path) in &mounts {
+        let given = mount_server(cluster, path).and_then(|server| server.option("-o"));
+        let options = given.map_or("defaults".into(), |given| given.to_string_lossy().into_owned());
+        output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
+        is_outdated |= mount_options(&[options]) != mount_options(wanted);
+    }
+    if is_outdated && !wanted.is_empty() {
+        let option = format!("-o {}", shell_word(wanted.join(",").as_ref()));
+        warn(&format!(
+            "a running mount keeps its options; to apply {option}, run: {}",
+            cluster.remount_command(&option)
+        ));
+    } else if !mounts.is_empty() {
+        output.print_text("to change options, stop the cluster, and start it with -o OPTIONS or -o defaults")?;
+    }
+    Ok(())
 }
 
 /// Load an existing cluster. Its nodes and ports cannot be changed, its mounts can.
@@ -69,7 +85,10 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
     let mut cluster = ClusterDir::load(&args.at.dir)?;
     let has = cluster.config.nodes.len() as u64;
     if args.nodes.is_some_and(|wanted| wanted != has) {
-        return Err(ExitError::usage(format!("{} has {has} nodes: omit --nodes", cluster.dir.display())));
+        return Err(ExitError::usage(format!(
+            "{} was created with --nodes {has}: omit --nodes",
+            cluster.dir.display()
+        )));
     }
     let differs = |base: Option<u16>, at: Option<SocketAddr>, id: NodeId| {
         base.zip(at).is_some_and(|(base, at)| u64::from(base) + id != u64::from(at.port()))
