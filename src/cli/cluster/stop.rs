@@ -17,6 +17,7 @@ pub fn stop(args: DirArgs, output: Output) -> ExitResult {
     let (dir, what) = (cluster.dir.display(), json!({ "stopped": ended, "dir": cluster.dir.to_string_lossy() }));
     output.show(&what, || match ended {
         0 => format!("nothing was running; the data is in {dir}"),
+        1 => format!("1 node stopped; the data is in {dir}"),
         _ => format!("{ended} nodes stopped; the data is in {dir}"),
     })
 }

@@ -140,7 +140,7 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
             }
         }
         passes = waiting;
-        progress.show(&format!("{} nodes are reading, {} so far …", passes.len(), size(bytes)));
+        progress.show(&format!("nodes that are reading: {}; {} so far …", passes.len(), size(bytes)));
         if !passes.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -3,6 +3,7 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
+use crate::machine::cluster::status::{restart_advice, running_cluster};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
@@ -92,6 +93,10 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
     }
     for problem in problems {
         warn(&problem.with_label(|id| reports.iter().find(|report| report.id == id).map(NodeReport::label)));
+    }
+    let trial = remote.cluster().await.ok().and_then(running_cluster);
+    if let Some(advice) = trial.and_then(|cluster| restart_advice(&cluster, &reports)) {
+        warn(&advice);
     }
     if !majority {
         return Err(no_majority(&reports));

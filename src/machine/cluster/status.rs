@@ -10,6 +10,7 @@ use crate::machine::remote::Remote;
 use crate::monitor::health::{NodeReport, gather, with_lags};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use uuid::Uuid;
 
 /// How long a node may take to report the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,6 +35,23 @@ async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
     let members = remote.members_at(one.address, Instant::now() + MEMBERS_TIMEOUT).await;
     let others = members.into_iter().filter(|(node, _)| reports.iter().all(|report| report.id != *node));
     gather(remote.client(), others).await
+}
+
+/// The directory of the cluster with this id, if `keelfs cluster` runs one of its nodes on this machine.
+pub fn running_cluster(id: Uuid) -> Option<ClusterDir> {
+    Daemon::all(&Service::AnyNode).iter().find_map(|node| {
+        let data = node.option("--data")?;
+        let cluster = ClusterDir::load(Path::new(&data).parent()?).ok()?;
+        (cluster.config.cluster == id).then_some(cluster)
+    })
+}
+
+/// How to get back the nodes of this directory that do not respond. `None`: all respond.
+pub fn restart_advice(cluster: &ClusterDir, reports: &[NodeReport]) -> Option<String> {
+    let is_down = |node: &&NodeConfig| reports.iter().any(|report| report.id == node.id && !report.responds());
+    let down: Vec<_> = cluster.nodes().filter(is_down).map(|node| node.id.to_string()).collect();
+    let restart = cluster.command(&format!("restart {}", down.join(" ")));
+    (!down.is_empty()).then(|| format!("to restart the nodes that are down, run: {restart}"))
 }
 
 pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {

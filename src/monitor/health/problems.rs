@@ -183,6 +183,14 @@ fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Opti
         if let Some((new, _)) = roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
             return problem(Severity::Warning, why.clone(), format!("node {new} replaces it, once that has caught up"));
         }
+        // Nodes on loopback share one machine, so no machine is lost.
+        if report.host.starts_with("127.0.0.1:") {
+            return problem(
+                Severity::Warning,
+                why.clone(),
+                "start it again, in a trial cluster with `keelfs cluster restart`".into(),
+            );
+        }
         // While a node is replaced, its successor has the same name.
         let namesakes = roster.nodes.values().filter(|entry| entry.member.address == report.host).count();
         let name = report.name().filter(|_| namesakes == 1).unwrap_or(report.id.to_string());
