@@ -3,6 +3,7 @@
 pub mod directory;
 pub mod operating;
 pub mod paths;
+pub mod starting;
 pub mod tools;
 pub mod typos;
 pub mod uploads;
