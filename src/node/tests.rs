@@ -11,6 +11,9 @@ use std::path::Path;
 use std::time::Instant;
 use tokio::time::sleep;
 
+mod counts {
+    include!("../../tests/common/counts.rs");
+}
 mod ports {
     include!("../../tests/common/ports.rs");
 }
@@ -197,11 +200,12 @@ async fn files_that_expire_together_are_removed_together() {
         }
         Instant::now()
     };
-    assert_eq!(left().await, FILES, "none has expired before all are written");
+    counts::note_count("files: expired before all 3000 were written", (FILES - left().await) as f64, 0..=0);
     let (first, last) = (until(FILES - 1).await, until(0).await);
-    let looks = FILES.div_ceil(expiry::BATCH_MAX) as u32;
+    let looks = FILES.div_ceil(expiry::BATCH_MAX) as u64;
     // With pauses, there would be one between any two of the batches.
-    assert!(last - first < expiry::POLL_INTERVAL * (looks - 2), "{:?}", last - first);
+    let intervals = (last - first).div_duration_f64(expiry::POLL_INTERVAL).floor();
+    counts::note_count("poll intervals: 3000 files expire", intervals, 0..=looks - 3);
     node.stop().await;
 }
 

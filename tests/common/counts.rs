@@ -1,6 +1,7 @@
-//! Counts of requests and log entries that depend on the speed of the machine: caches and leases end by the clock.
-//!
-//! A test only notes such a count. `scripts/measure counts` runs these tests on an idle machine, and checks the bounds.
+// Counts that depend on the speed of the machine: caches and leases end by the clock.
+//
+// A test only notes such a count. `scripts/measure counts` runs these tests on an idle machine, and checks the bounds.
+// Unit tests in `src` include this file.
 
 use std::io::Write;
 use std::ops::RangeInclusive;

@@ -78,7 +78,9 @@ async fn a_slow_call_does_not_delay_a_quick_one_and_bodies_arrive_intact() {
 async fn after_a_timeout_the_outcome_is_unknown() {
     let (address, _server) = server().await;
     let link = Link::new(identity(None, 0), address, None, Purpose::Client);
-    let error = link.call(message(9, &[250], ""), Instant::now() + Duration::from_millis(30)).await.unwrap_err();
+    // The first call connects, and the second gets no response.
+    link.call(message(1, b"", ""), soon()).await.unwrap();
+    let error = link.call(message(12, b"", ""), Instant::now() + Duration::from_secs(1)).await.unwrap_err();
     assert!(matches!(error, NetError::Timeout { .. }) && error.may_have_arrived(), "{error}");
 }
 

@@ -345,6 +345,10 @@ async fn an_open_file_exists_until_its_last_close() {
     assert!(!holder.opened(ino));
 }
 
+mod counts {
+    include!("../../../tests/common/counts.rs");
+}
+
 /// Here one response contains at most 100 orphans, and there are 30 times as many.
 #[tokio::test]
 async fn all_orphans_are_answered_for_within_a_few_ticks() {
@@ -353,11 +357,13 @@ async fn all_orphans_are_answered_for_within_a_few_ticks() {
     let proxy = client(&[address]);
     let session = proxy.session(later()).await.unwrap();
     cluster.inner.lock().make_orphans(3_000);
-    let (begun, ticks) = (Instant::now(), 30);
+    let begun = Instant::now();
+    let deadline = begun + 300 * session::keepalive::TICK;
     while !cluster.inner.lock().state.orphans_of(session, Ino(0), 1).is_empty() {
+        assert!(Instant::now() < deadline, "orphans remain");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(begun.elapsed() < session::keepalive::TICK * ticks / 2);
+    counts::note_count("ticks: 3000 orphans", begun.elapsed().div_duration_f64(session::keepalive::TICK), 0..=14);
 }
 
 #[tokio::test]

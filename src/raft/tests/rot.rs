@@ -254,7 +254,7 @@ async fn a_scrub_finds_and_repairs_damage_in_unread_data() {
     drop(follower);
     cluster.agree().await;
     cluster.restart(2).await;
-    cluster.agree().await;
+    cluster.lead_without_elections(1).await;
     let clean = cluster.scrub(2, false).await;
     assert_eq!((clean.damaged, &clean.findings[..]), (0, &[][..]));
     assert!(clean.bytes > 105_000, "{clean:?}");
