@@ -225,6 +225,9 @@ mount_problem() {
     capabilities=$(sed -n "s/^$set:\s*//p" /proc/self/status)
     if [ ! -e /dev/fuse ]; then
         echo "/dev/fuse is missing; as root, run: modprobe fuse; or start the container with: $container_options"
+    elif grep -q 'SMP Sun Jan 10 15:06:54 PST 2016' /proc/version; then
+        # See src/fuse/mount/kernel.rs.
+        echo "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox"
     elif (((0x$capabilities >> sys_admin_bit & 1) == 0)); then
         echo "mounting needs the capability SYS_ADMIN; start the container with: $container_options"
     elif [ ! -r /dev/fuse ] || [ ! -w /dev/fuse ]; then
