@@ -11,9 +11,11 @@ use std::path::Path;
 use std::time::Instant;
 use tokio::time::sleep;
 
+#[cfg(test)]
 mod counts {
     include!("../../tests/common/counts.rs");
 }
+#[cfg(test)]
 mod ports {
     include!("../../tests/common/ports.rs");
 }

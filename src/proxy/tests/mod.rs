@@ -345,6 +345,7 @@ async fn an_open_file_exists_until_its_last_close() {
     assert!(!holder.opened(ino));
 }
 
+#[cfg(test)]
 mod counts {
     include!("../../../tests/common/counts.rs");
 }

@@ -49,6 +49,7 @@ mod suite;
 mod upkeep;
 mod views;
 
+#[cfg(test)]
 mod ports {
     include!("../../../tests/common/ports.rs");
 }

@@ -1,8 +1,8 @@
 //! The links of the manual lead somewhere, and its lists of pages and commands are complete.
 
-use super::{LIMIT, all_pages, page, pages, root};
-use crate::common::keelfs;
+use super::{all_pages, page, pages, root};
 use crate::common::process::run;
+use crate::common::{PATIENCE, keelfs};
 use std::fs;
 
 /// The lines outside of code blocks.
@@ -62,7 +62,7 @@ fn the_index_lists_each_page() {
 #[test]
 fn the_reference_lists_each_command() {
     let reference = page("docs/commands.md");
-    let help = run(keelfs().arg("--help"), None, LIMIT).stdout;
+    let help = run(keelfs().arg("--help"), None, PATIENCE).stdout;
     let (groups, _) = help.split_once("Options:").expect("the commands, and then the options");
     let commands = groups.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     for command in commands.filter(|command| !command.is_empty()) {
@@ -78,7 +78,7 @@ fn the_help_explains_each_mount_option() {
     let options: Vec<&str> = first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     assert!(options.len() >= 30, "docs/mounting.md has only {options:?}");
 
-    let help = run(keelfs().args(["mount", "--help"]), None, LIMIT).stdout;
+    let help = run(keelfs().args(["mount", "--help"]), None, PATIENCE).stdout;
     for option in options {
         let mut explained = help.lines().filter_map(|line| line.trim().split_once("  "));
         let has_line = explained.any(|(shown, _)| shown.split('=').next() == option.split('=').next());
