@@ -1,7 +1,7 @@
 //! Tests of the finished binary as operators use it, with real processes, mounts and failures.
 //!
 //! Each test starts its own cluster. `cargo test --test integration cluster:: -- --nocapture` prints the steps. The
-//! tests need `/dev/fuse`, the right to mount, and the programs that `scripts/test` installs.
+//! tests need `/dev/fuse`, the right to mount, and the programs that `scripts/test --slow` installs.
 //!
 //! A test's folder is named after what the test checks, not after its tools.
 //!
