@@ -3,6 +3,9 @@
 use std::io::Write;
 use std::process::Command;
 
+/// Arguments of unshare(1) that try all kinds of namespaces that the tests use.
+const NAMESPACES: &str = "--net --mount --pid --fork --mount-proc ip link set lo up";
+
 /// Report a check that did not run. A reason that the kernel lacks a feature begins with `kernel:`.
 pub fn skip(why: &str) {
     let line = format!("SKIPPED: {why} ({})\n", std::thread::current().name().unwrap_or("a test"));
@@ -21,7 +24,9 @@ pub fn lacks(needs: &str) -> bool {
 
 fn problem_with(need: &str) -> Option<String> {
     match need {
-        "root" => (!rustix::process::geteuid().is_root()).then(|| "needs root".to_owned()),
+        "root" if !rustix::process::geteuid().is_root() => Some("needs root".to_owned()),
+        // Most of these tests also act as other users.
+        "root" => problem_with("setpriv"),
         "mounts" => mount_problem(),
         "namespaces" => ["root", "mounts", "ip"].into_iter().find_map(problem_with).or_else(namespace_problem),
         program => (!succeeds(&format!("command -v {program}"))).then(|| format!("the program {program} is missing")),
@@ -29,8 +34,14 @@ fn problem_with(need: &str) -> Option<String> {
 }
 
 fn namespace_problem() -> Option<String> {
-    let works = succeeds("unshare --net --mount --pid --fork --mount-proc ip link set lo up");
+    let works = succeeds(&format!("unshare {NAMESPACES}"));
     (!works).then(|| "cannot set up namespaces; start the container with --privileged".to_owned())
+}
+
+/// Whether namespaces work here only within a user namespace, as for an ordinary user.
+pub fn needs_user_namespace() -> bool {
+    let lacks_rights = mount_problem().is_none() && problem_with("namespaces").is_some();
+    lacks_rights && succeeds(&format!("unshare --map-root-user {NAMESPACES}"))
 }
 
 fn succeeds(line: &str) -> bool {

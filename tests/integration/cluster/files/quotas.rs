@@ -3,7 +3,7 @@
 use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::process::{Finished, run};
 use crate::common::xattr::{self, errno};
-use crate::common::{Cluster, PATIENCE, wait_for};
+use crate::common::{Cluster, PATIENCE, lacks, wait_for};
 use rustix::io::Errno;
 use serde_json::{Value, json};
 use std::fs;
@@ -17,8 +17,7 @@ const MIB: u64 = 1 << 20;
 /// [N12]
 #[test]
 fn a_quota_holds_on_all_mounts() {
-    if !rustix::process::geteuid().is_root() {
-        crate::common::skip("only root can set quotas");
+    if lacks("root") {
         return;
     }
     let cluster = Cluster::start(3, [1, 2]);

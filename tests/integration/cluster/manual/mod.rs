@@ -6,6 +6,7 @@ mod links;
 pub mod machines;
 
 use crate::common::process::run;
+use crate::common::skipping::needs_user_namespace;
 use crate::common::{PATIENCE, keelfs, lacks, machine};
 use std::fs;
 use std::path::Path;
@@ -115,10 +116,12 @@ fn locks_events_and_transactions_work_as_their_page_shows() {
 /// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
 /// the shell. The `preparation` runs first, and must print nothing.
 fn expect_the_shown_output(name: &str, preparation: &str) {
-    machine::reserve(5);
-    if lacks("namespaces") {
+    // In a user namespace, root lacks rights that the other pages use.
+    let maps_user = name == "README.md" && needs_user_namespace();
+    if !maps_user && lacks("namespaces") {
         return;
     }
+    machine::reserve(5);
     let home = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
     let examples = examples(&page(name), "console");
     let commands: Vec<(&str, &str)> = examples.iter().flat_map(commands).collect();
@@ -129,6 +132,9 @@ fn expect_the_shown_output(name: &str, preparation: &str) {
     let programs = Path::new(env!("CARGO_BIN_EXE_keelfs")).parent().expect("a directory");
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("PATH"));
     let mut shell = Command::new("unshare");
+    if maps_user {
+        shell.arg("--map-root-user");
+    }
     shell.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c", &script]);
     shell
         .env("HOME", home.path())

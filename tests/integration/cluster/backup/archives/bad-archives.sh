@@ -1,5 +1,5 @@
 # No member of an archive reaches outside the target directory, and a refused archive changes nothing.
-# needs: python3 zstd xz
+# needs: root python3 zstd xz
 
 # pack MEMBER…: writes the archive `packed`. NAME=TEXT is a file, NAME>TARGET a symbolic link, NAME&TARGET a hard link, and NAME/
 # a directory.

@@ -1,4 +1,5 @@
 # SIGTERM ends a restore that waits for its archive, and the restore removes what it has unpacked.
+# needs: root
 
 head -c 4M /dev/urandom >mnt1/large
 keelfs backup --to full.tar

@@ -1,6 +1,6 @@
 # The directories for volumes and for Samba get their owners and modes with the commands of each toolbox.
 # The test sets $COMMANDS to those lines of the pages, with $MOUNT instead of /srv/shared.
-# needs: coreutils busybox
+# needs: root coreutils busybox
 
 umask 022
 for toolbox in "${TOOLBOXES[@]}"; do

@@ -1,3 +1,4 @@
+# needs: root
 set_up
 
 # A client that knows only the witness reads from a data node. Neither reading nor a repair brings old data back.

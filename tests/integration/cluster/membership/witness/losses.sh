@@ -1,4 +1,4 @@
-# needs: mounts
+# needs: root mounts
 set_up
 
 # One data node is down, and old data on the other one is damaged. The first node has an intact copy when it returns.

@@ -1,3 +1,4 @@
+# needs: root
 set_up
 
 # replace NAME ID FLAG…: the machine loses its disk, and gets a new node.
