@@ -50,13 +50,14 @@ pub fn run(command: &mut Command, input: Option<&str>, limit: Duration) -> Finis
 
 /// Linux shares the processors equally between sessions (autogroups, in sched(7)), and each node has its own session.
 /// In the session of this process, the programs of all tests together would get as much time as one node.
-pub fn in_new_session(command: &mut Command) -> &mut Command {
+fn in_new_session(command: &mut Command) -> &mut Command {
     let start_session = || {
         // A command that runs twice has this hook twice, and the second call fails.
         let _ = rustix::process::setsid();
-        Ok(())
+        // Ctrl-C does not reach another session.
+        Ok(rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?)
     };
-    // SAFETY: the hook makes one system call.
+    // SAFETY: the hook only makes system calls.
     unsafe { command.pre_exec(start_session) }
 }
 
