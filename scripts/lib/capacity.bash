@@ -76,11 +76,22 @@ test_nodes() {
     at_least_one "$(least $most $by_processors $by_memory $by_disk)"
 }
 
+is_open_to_all() {
+    local path
+    path=$(readlink -f "$1")
+    while [[ $path == /?* ]]; do
+        [[ $(stat --format %A "$path") == *[xt] ]] || return 1
+        path=${path%/*}
+    done
+}
+
 # Prints a directory for the files of the tests, or fails if none has room for the largest test. A disk is preferred to memory.
 scratch_parent() {
     local directory in_memory=
     for directory in ${TMPDIR:+"$TMPDIR"} /tmp /var/tmp; do
         [[ -d $directory && -w $directory ]] || continue
+        # As root, some tests act as other users.
+        [ "$(id -u)" != 0 ] || is_open_to_all "$directory" || continue
         [ "$(free_mib "$directory")" -ge 3072 ] || continue
         if [ "$(stat --file-system --format %T "$directory")" != tmpfs ]; then
             readlink -f "$directory"

@@ -36,7 +36,7 @@ unpack() {
     done
     (cd "$directory/downloads" && apt_for "$1" apt-get download -qq "${@:3}" >&2) || die "cannot download for $1: ${*:3}"
     for name in "$directory"/downloads/*.deb; do
-        dpkg-deb --fsys-tarfile "$name" | tar -x --keep-directory-symlink -C "$directory"
+        dpkg-deb --fsys-tarfile "$name" | tar -x --keep-directory-symlink -C "$directory" || die "cannot unpack $name"
     done
     rm -r "$directory/downloads"
 }
