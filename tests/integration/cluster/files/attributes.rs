@@ -175,12 +175,14 @@ fn a_file_expires_never_early_and_never_again_across_a_leader_change() {
         fs::write(cluster.at(1).join(name), name).expect("a write");
     }
     let open = fs::File::open(cluster.at(1).join("ending")).expect("an open");
+    let written = fs::File::options().write(true).open(cluster.at(3).join("written")).expect("an open");
     let earliest = Instant::now() + LIFETIME;
-    for name in ["ending", "renewed", "written"] {
+    for name in ["ending", "written", "renewed"] {
         xattr::set(&cluster.at(2).join(name), "ttl", &LIFETIME.as_secs().to_string()).expect("a lifetime");
     }
     xattr::set(&cluster.at(3).join("renewed"), "ttl", "1h").expect("a renewal");
-    fs::write(cluster.at(3).join("written"), "a write does not renew").expect("a write");
+    std::os::unix::fs::FileExt::write_all_at(&written, b"a write does not renew", 0).expect("a write");
+    drop(written);
     while Instant::now() < earliest - Duration::from_secs(3) {
         for node in 1..=5 {
             // This fails if the file is gone before its deadline.

@@ -33,6 +33,7 @@ fn a_mount_sees_its_own_changes_without_being_told() {
     let told = on_all_nodes("renew_lease") - before - 7.0 * started.elapsed().as_secs_f64();
     note_count("notices: 1000 own changes", told.max(0.0), 0..=299);
     let leased = on_all_nodes("leased_query");
+    assert!(leased > 0.0, "the mount never had a lease");
     note_count("queries under a lease: 1000 own changes", leased, 500..=5000);
 }
 

@@ -15,6 +15,10 @@ entries_in() {
     echo $((after - before))
 }
 
+is_busy() {
+    [ "$(entries_in 6)" -ge 4 ]
+}
+
 fetches() {
     keelfs metrics | awk -F '[" ]' '/^keelfs_request_duration_seconds_count/ && $2 ~ /^(leased_read|read_file)$/ { sum += $NF } END { print sum + 0 }'
 }
@@ -48,6 +52,7 @@ passed=$((week - $(attribute ttl mnt3/1)))
 ((passed >= killed - after_ttl - 5 && passed <= SECONDS - before_ttl + 1))
 
 # A mount that holds something, here a deleted file, ends the rest.
+soon is_busy
 entries=$(entries_in 6)
 note_count 'entries: 6 s with a deleted file open' "$entries" 4 20
 is 2 cat <&3

@@ -19,11 +19,17 @@ visit() {
     } >site/sessions/$visitors
 }
 
+has_learnt() {
+    local before
+    before=$(synchronous_changes) || return
+    visit
+    is "$before" synchronous_changes
+}
+
 visitors=0
 visit
 is 4 synchronous_changes
-visit
-visit
+soon has_learnt
 before=$(synchronous_changes)
 for _ in 1 2 3 4; do
     visit
