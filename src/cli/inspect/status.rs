@@ -94,8 +94,10 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
     for problem in problems {
         warn(&problem.with_label(|id| reports.iter().find(|report| report.id == id).map(NodeReport::label)));
     }
-    let trial = remote.cluster().await.ok().and_then(running_cluster);
-    if let Some(advice) = trial.and_then(|cluster| restart_advice(&cluster, &reports)) {
+    if !reports.iter().all(NodeReport::responds)
+        && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster)
+        && let Some(advice) = restart_advice(&trial, &reports)
+    {
         warn(&advice);
     }
     if !majority {

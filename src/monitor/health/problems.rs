@@ -185,11 +185,8 @@ fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Opti
         }
         // Nodes on loopback share one machine, so no machine is lost.
         if report.host.starts_with("127.0.0.1:") {
-            return problem(
-                Severity::Warning,
-                why.clone(),
-                "start it again, in a trial cluster with `keelfs cluster restart`".into(),
-            );
+            let advice = format!("start it again, in a trial cluster with `keelfs cluster restart {}`", report.id);
+            return problem(Severity::Warning, why.clone(), advice);
         }
         // While a node is replaced, its successor has the same name.
         let namesakes = roster.nodes.values().filter(|entry| entry.member.address == report.host).count();
