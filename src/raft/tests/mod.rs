@@ -49,11 +49,6 @@ mod suite;
 mod upkeep;
 mod views;
 
-#[cfg(test)]
-mod ports {
-    include!("../../../tests/common/ports.rs");
-}
-
 /// Each test has its own id, so the handshake refuses the nodes of other tests.
 fn cluster_id() -> uuid::Uuid {
     thread_local!(static ID: uuid::Uuid = uuid::Uuid::new_v4());
@@ -346,4 +341,9 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
         assert!(Instant::now() < deadline, "timeout: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+#[cfg(test)]
+mod ports {
+    include!("../../../tests/common/ports.rs");
 }
