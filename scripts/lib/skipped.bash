@@ -25,7 +25,7 @@ sum_up() {
             skipping_tests[${line##* (}]=yes
         fi
         reasons[$reason]+=x
-    done < <(skipped_checks "${@:2}")
+    done < <(skipped_checks "${@:2}" | sort -u)
     for reason in "${!reasons[@]}"; do
         say "${#reasons[$reason]} skipped: $reason"
     done

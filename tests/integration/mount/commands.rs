@@ -7,6 +7,7 @@ use crate::common::kernel::SHARED_MAPPINGS;
 use crate::common::{machine, wait_for};
 use keelfs::fuse::table::mounted_at;
 use keelfs::node::Node;
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -144,10 +145,20 @@ fn df_ends_on_a_node_that_boots_alone() {
     succeeds(&mut keelfs(&["umount", text(&point)]));
 }
 
+fn can_make_directories_immutable() -> bool {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let open = fs::File::open(directory.path()).expect("the directory");
+    let Ok(flags) = ioctl_getflags(&open) else { return false };
+    ioctl_setflags(&open, flags | IFlags::IMMUTABLE).and_then(|()| ioctl_setflags(&open, flags)).is_ok()
+}
+
 #[test]
 fn a_client_that_waits_for_its_cluster_takes_no_local_files() {
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can mount on a locked directory");
+    }
+    if !can_make_directories_immutable() {
+        return crate::common::skip("this container or file system allows no immutable directory");
     }
     let mut cluster = Cluster::new();
     let (point, source) = (cluster.point("m"), format!("{}:/", cluster.address));
