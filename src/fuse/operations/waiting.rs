@@ -119,16 +119,23 @@ impl Call {
     async fn remembered_xattr(&self, inode: INodeNo, asked: RootXattr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
         let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT) else {
-            return self.ask(question(asked, ino)).await;
+            return self.current_xattr(ino, asked).await;
         };
         let current = async {
-            let answer = self.ask(question(asked, ino)).await;
+            let answer = self.current_xattr(ino, asked).await;
             outage.note_root_xattr(asked, &answer);
             Ok(answer)
         };
         let last_known =
             async |outage: &Outage| outage.last_root_xattr(asked).filter(|_| self.note_unchecked(outage, ino));
         Box::pin(self.or_in_outage(current, last_known)).await?
+    }
+
+    async fn current_xattr(&self, ino: Ino, asked: RootXattr) -> Result<Bytes, Errno> {
+        match asked {
+            RootXattr::Names => self.ask(ask::list_xattrs(ino)).await,
+            RootXattr::Value(name) => self.xattr(ino, name.as_ref()).await,
+        }
     }
 
     pub async fn statfs(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {

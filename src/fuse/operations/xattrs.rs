@@ -197,6 +197,7 @@ impl Call {
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }
 
+    /// Every value for the kernel must come from here, because the mount must know which ACLs the kernel has cached.
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         let is_acl = AclKind::named(name.as_bytes()).is_some();
         if is_acl {

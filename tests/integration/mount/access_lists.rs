@@ -34,6 +34,7 @@ pub fn all(mounted: &Mounted) {
         a_new_list_clears_the_setgid_bit_if_the_caller_is_not_in_the_group(mounted);
         a_race_does_not_open_a_file_that_a_list_protects(mounted);
         a_former_owner_cannot_change_a_file(mounted);
+        a_removed_list_grants_nothing_under_a_new_name(mounted);
     } else {
         crate::common::skip("only root can test access by other users");
     }
@@ -263,6 +264,18 @@ fn an_entry_for_a_user_grants_and_denies_access(mounted: &Mounted) {
     set(&same_hall, &["-m", "u:65001:x"]);
     assert!(try_as(BOB, read, &hall.join("f")) && !try_as(BOB, "ls \"$1\"", &hall));
     assert!(!try_as(EVE, read, &same_hall.join("f")));
+}
+
+/// Holds [V1].
+fn a_removed_list_grants_nothing_under_a_new_name(mounted: &Mounted) {
+    let (old_here, old_there) = mounted.both("draft");
+    let (new_here, new_there) = mounted.both("final");
+    fs::write(&old_here, "x").expect("a file");
+    set(&old_here, &["--set", "u::rw,u:65001:rw,g::rw,o::-"]);
+    assert!(try_as(BOB, "cat \"$1\"", &old_there));
+    set(&old_here, &["-b"]);
+    fs::rename(old_here, new_here).expect("a rename");
+    assert!(!try_as(BOB, "cat \"$1\"", &new_there));
 }
 
 fn a_new_list_clears_the_setgid_bit_if_the_caller_is_not_in_the_group(mounted: &Mounted) {
