@@ -196,7 +196,7 @@ impl Call {
         Ok(changed)
     }
 
-    fn is_open(&self, inode: &Attributes) -> bool {
+    pub(super) fn is_open(&self, inode: &Attributes) -> bool {
         inode.kind == FileKind::File && self.handles().is_open(inode.ino)
     }
 

@@ -48,6 +48,10 @@ impl Call {
     /// Prepare the reply to a lookup. Returns whether the kernel may cache the result.
     pub async fn after_lookup(&self, at: Location, found: Option<&Attributes>) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
+        let may_sleep = found.is_some_and(|found| {
+            let is_open = self.is_open(found);
+            self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)) != Some(false)
+        });
         if let Some(found) = found
             && self.inodes().with(found.ino, |inode| inode.note_lookup(&at)) != Some(true)
         {
@@ -60,7 +64,7 @@ impl Call {
         }
         let name = CachedName { at, found: found.map(|found| found.ino) };
         let is_wanted = names.policy().note_lookup(&name, Instant::now());
-        if !is_wanted || !self.proxy().has_lease() {
+        if !is_wanted || may_sleep || !self.proxy().has_lease() {
             return false;
         }
         let Some(id) = names.grant(name, self.caller()) else { return false };

@@ -20,6 +20,15 @@ impl KernelInode {
         Accepted::of(&self.newest).nlink <= 1 && !self.has_moved_lately()
     }
 
+    /// Whether a thread may sleep between the reply to its lookup and the start of the name's cache time. The mount would
+    /// take that sleep for a proof of progress. The kernel may sleep to create the inode, and to drop the pages of a file
+    /// whose size or modification time is new. An open file can get pages at any moment.
+    pub fn may_delay_lookup(&self, is_open: bool) -> bool {
+        let is_new = self.name.hash.is_none() && !self.caching.is_created;
+        let may_drop_pages = (is_open || self.uses_pages()) && !self.caching.is_settled;
+        is_new || may_drop_pages
+    }
+
     pub fn note_move(&mut self) {
         self.name.moved = Some(self.now);
     }
