@@ -64,6 +64,12 @@ pub(crate) fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| field(&status, "VmSize:").is_none())
 }
 
+/// `false` also if the thread is hidden from this process.
+pub(crate) fn is_only_thread(tid: u32) -> bool {
+    // The directory has two links, and one for each thread. Reading the status would take several times as long.
+    path(tid, "task").is_some_and(|threads| rustix::fs::stat(threads).is_ok_and(|found| found.st_nlink == 3))
+}
+
 /// Whether all threads of a process are exiting, or have ended.
 pub(crate) fn is_ending(pid: u32) -> bool {
     let Some(Ok(threads)) = path(pid, "task").map(std::fs::read_dir) else { return has_ended(pid) };

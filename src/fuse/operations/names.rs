@@ -32,7 +32,7 @@ pub enum Removal {
 /// An inode that a reply returns to the kernel.
 pub struct Entry {
     pub attributes: Attributes,
-    /// The question that it answers. `None`: it was just changed.
+    /// The question that it answers. `None`: the kernel may not cache the attributes.
     pub query: Option<Query>,
     pub lookup: LookupGuard,
     pub may_cache_name: bool,
@@ -93,7 +93,8 @@ impl Call {
         self.mounted.locks.indexes().record(found.ino, at.name.as_bytes());
         let entry = self.entry(found).await?;
         let may_cache_name = self.after_lookup(at, Some(&found)).await;
-        Ok(Some(Entry { query: Some(query), may_cache_name, ..entry }))
+        let may_cache_attributes = !(may_cache_name && self.must_ask_again());
+        Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
     }
 
     pub(super) async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {

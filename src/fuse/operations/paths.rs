@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::xattrs::lists_acl;
+use crate::callers::proc;
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
 use fuser::Errno;
@@ -67,12 +68,22 @@ impl Call {
         if !is_wanted || may_sleep || !self.proxy().has_lease() {
             return false;
         }
+        if found.is_none() && self.must_ask_again() {
+            return false;
+        }
         let Some(id) = names.grant(name, self.caller()) else { return false };
         let may_cache = Box::pin(self.may_cache(names, id)).await;
         if !may_cache {
             names.grants().remove(id);
         }
         may_cache
+    }
+
+    /// Whether the caller may cache a name only if its system call then sends another request. If one of several
+    /// [threads](crate::callers::threads) goes on to compute, that request is its only proof of progress. So such a caller
+    /// must ask for the attributes behind the name, and caches no missing name.
+    pub fn must_ask_again(&self) -> bool {
+        !proc::is_only_thread(self.tid)
     }
 
     /// Prepare the reply to a change of this mount, after which the kernel updates these names itself. Each name comes
