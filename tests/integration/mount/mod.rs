@@ -6,6 +6,7 @@ mod caches;
 mod commands;
 mod logs;
 mod pages;
+mod rules;
 mod strangers;
 
 use crate::common::kernel::{self, SHARED_MAPPINGS};

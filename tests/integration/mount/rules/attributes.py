@@ -1,0 +1,151 @@
+"""The rules for the kernel's copy of an inode. Each scene names its rules as docs/kernel.md does."""
+
+import os
+import time
+
+from kernel import STRANGER
+from scene import LATE_TIME, PROCESS_TIME, SETTLE_TIME, has_passed, play, until
+
+# A slow round proves nothing about a short time.
+ROUNDS = 10
+
+
+def append(scene):
+    with scene.path.open("a") as file:
+        file.write("more")
+
+
+def expect_request_after_rename(scene, kernel):
+    """The kernel keeps its ACL when it finds the inode under a new name, so it must have to ask for the attributes."""
+
+    def attribute_time(name):
+        kernel.list_xattrs(scene.file)
+        return kernel.lookup(scene.top, name).attribute_time
+
+    scene.path.rename(scene.there / "new")
+    scene.expect_uncached("new", attribute_time)
+
+
+@play
+def a_change_drops_cached_attributes(scene, kernel):
+    """Notify, NotifyBeforeOwnChange"""
+    handle = kernel.open(scene.file)
+    for change in [lambda: os.utime(scene.path), lambda: kernel.write(scene.file, handle)] * ROUNDS:
+        begun, seconds = until(lambda: kernel.getattr(scene.file))
+        change()
+        assert kernel.take_notifications(scene.file) or has_passed(seconds, begun)
+
+
+@play
+def only_the_first_change_is_notified(scene, kernel):
+    """NotifyOnlyIfGranted"""
+    until(lambda: kernel.getattr(scene.file))
+    os.utime(scene.path)
+    scene.path.rename(scene.there / "new")
+    assert len(kernel.take_notifications(scene.file)) <= 1
+
+
+@play
+def no_notification_follows_the_lease(scene, kernel):
+    """NotifyOnlyWithinLease"""
+    until(lambda: kernel.getattr(scene.file))
+    with scene.losing_the_lease():
+        kernel.take_notifications(scene.file)
+    until(lambda: kernel.getattr(scene.top))
+    assert kernel.take_notifications(scene.file) == []
+
+
+@play
+def changed_attributes_must_settle(scene, kernel):
+    """GrantOnlyIfSettled, SteadyOnlyIfSame"""
+    changes = [
+        (os.chmod, 0o600),
+        (os.chown, STRANGER, -1),
+        (os.truncate, 9),
+        (os.truncate, 1),
+        (os.link, scene.there / "link"),
+    ]
+    for change, *arguments in changes:
+        change(scene.path, *arguments)
+        changed = time.monotonic()
+        until(lambda: kernel.getattr(scene.file))
+        assert has_passed(SETTLE_TIME, changed), change
+
+
+@play
+def an_older_reply_delays_the_settling(scene, kernel):
+    """SettleOnlyUndisturbed"""
+    begun = time.monotonic()
+    kernel.getattr(scene.file, scene.thread())
+    scene.path.chmod(0o600)
+    until(lambda: kernel.getattr(scene.file))
+    assert has_passed(LATE_TIME + SETTLE_TIME, begun)
+
+
+@play
+def a_new_acl_is_read(scene, kernel):
+    """SteadyOnlyWithoutAcl"""
+    kernel.getattr(scene.file)
+    scene.set_acl("-m", f"user:{STRANGER}:-")
+    expect_request_after_rename(scene, kernel)
+
+
+@play
+def a_removed_acl_is_dropped(scene, kernel):
+    """SteadyOnlyIfNoAclWasRead"""
+    scene.set_acl("-m", f"user:{STRANGER}:rw")
+    kernel.getattr(scene.file)
+    kernel.read_acl(scene.file)
+    scene.set_acl("-b")
+    expect_request_after_rename(scene, kernel)
+
+
+@play
+def a_file_grows_without_its_old_pages(scene, kernel):
+    """DropPagesFirst, AwaitReaders, Extend"""
+    reader = scene.thread(is_stalled=True)
+    begun = time.monotonic()
+    kernel.read_page(scene.file, kernel.open(scene.file), reader)
+    append(scene)
+    scene.expect_wait(kernel.send_getattr(scene.file), begun)
+    assert kernel.take_notifications(scene.file) == ["drop pages", "extend to 8"]
+
+
+@play
+def a_larger_size_waits_for_setattr(scene, kernel):
+    """AwaitUnconditional"""
+    changer = scene.thread()
+    for _ in range(ROUNDS):
+        begun = time.monotonic()
+        kernel.set_access_time(scene.file, changer)
+        append(scene)
+        kernel.getattr(scene.file)
+        assert has_passed(PROCESS_TIME, begun)
+
+
+@play
+def a_write_waits_for_new_permissions(scene, kernel):
+    """GiveWay"""
+    handle = kernel.open(scene.file)
+    checker = scene.thread()
+    for mode in range(ROUNDS):
+        scene.path.chmod(mode)
+        time.sleep(PROCESS_TIME)
+        begun = time.monotonic()
+        kernel.getattr(scene.file, checker)
+        kernel.write(scene.file, handle)
+        assert has_passed(PROCESS_TIME, begun)
+
+
+@play
+def an_open_with_old_permissions_is_refused(scene, kernel):
+    """CheckAgain"""
+    stranger = scene.thread()
+    kernel.open(scene.file, stranger, STRANGER)
+    scene.path.chmod(0o600)
+    kernel.getattr(scene.file, stranger)
+    try:
+        kernel.open(scene.file, stranger, STRANGER)
+    except PermissionError:
+        return
+    raise AssertionError("the file is open")
