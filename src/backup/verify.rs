@@ -2,7 +2,7 @@
 
 use super::series::{Archive, failed, misplaced};
 use crate::archive::{Item, Reader, Start};
-use crate::client::Result;
+use crate::client::{Error, ErrorKind, Result};
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io::Read;
@@ -35,6 +35,16 @@ pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
         verdicts.push(verdict);
     }
     Ok(verdicts)
+}
+
+pub(super) fn check_chain(chain: &[Archive], progress: Progress) -> Result<(), String> {
+    let verdicts = of_chain(chain, progress);
+    verdicts.and_then(|verdicts| verdicts.iter().try_for_each(check_intact)).map_err(|why| why.to_string())
+}
+
+pub fn check_intact(Verdict { path, error, .. }: &Verdict) -> Result {
+    let Some(why) = error else { return Ok(()) };
+    Err(Error::new(ErrorKind::Damaged, format!("cannot verify {}: {why}", path.display())))
 }
 
 /// Fails only if the file cannot be opened.

@@ -4,15 +4,18 @@
 //! nothing less shows that the new archive can be restored.
 
 mod plan;
+mod pruning;
 pub mod record;
 #[cfg(test)]
 mod tests;
 
+pub use super::verify::check_intact;
 pub use plan::{Plan, is_on_time};
+pub use pruning::Pruning;
 
 use super::series::{Archive, Series, start_of};
-use super::verify::{self, Progress, Verdict};
-use crate::client::{Error, ErrorKind, Result};
+use super::verify::{Progress, check_chain};
+use crate::client::{Error, Result};
 use crate::net::lineage;
 use record::Records;
 use std::path::PathBuf;
@@ -25,14 +28,6 @@ pub struct Subject {
     /// As in [`Start::path`](crate::archive::Start::path).
     pub path: String,
     pub records: Records,
-}
-
-/// What to do with the older chains.
-pub struct Pruning {
-    /// The archives to delete, oldest first.
-    pub surplus: Vec<Archive>,
-    /// For each chain that stays without counting: why it cannot be restored.
-    pub damage: Vec<String>,
 }
 
 impl Plan {
@@ -64,27 +59,6 @@ impl Plan {
         check_chain(chain, progress)?;
         Ok(Some(last.path.clone()))
     }
-
-    /// The caller has verified the newest chain. Only intact chains count, and all chains older than those go.
-    pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
-        let mut older = series.chains();
-        older.pop();
-        let mut wanted = (self.keep as usize).saturating_sub(1);
-        let mut damage = Vec::new();
-        // With no more chains than are wanted, nothing can go, so nothing is read.
-        while wanted > 0 && older.len() > wanted {
-            match check_chain(older.remove(older.len() - 1), progress) {
-                Ok(()) => wanted -= 1,
-                Err(why) => damage.push(why),
-            }
-        }
-        Pruning { surplus: if wanted == 0 { older.concat() } else { Vec::new() }, damage }
-    }
-}
-
-fn check_chain(chain: &[Archive], progress: Progress) -> Result<(), String> {
-    let verdicts = verify::of_chain(chain, progress);
-    verdicts.and_then(|verdicts| verdicts.iter().try_for_each(check_intact)).map_err(|why| why.to_string())
 }
 
 /// After a disaster, the backups of an empty new cluster must not push out the only copies of the files.
@@ -98,9 +72,4 @@ pub fn check_cluster(series: &Series, cluster: Uuid) -> Result {
         ))),
         None => Ok(()),
     }
-}
-
-pub fn check_intact(Verdict { path, error, .. }: &Verdict) -> Result {
-    let Some(why) = error else { return Ok(()) };
-    Err(Error::new(ErrorKind::Damaged, format!("cannot verify {}: {why}", path.display())))
 }

@@ -30,7 +30,7 @@ pub enum NightlyCommand {
 pub struct NightlyArgs {
     /// Where the archives go, such as a directory on a mount of another machine. It must exist
     pub directory: PathBuf,
-    /// How many intact full backups stay, each with its incremental backups
+    /// How many intact full backups stay, each with its incremental backups. More stay if some were made early
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=10_000))]
     pub keep: u32,
     /// How many incremental backups follow a full backup

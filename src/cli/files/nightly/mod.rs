@@ -60,9 +60,11 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     let remote = Remote::of_machine(&local, None, ANSWER_TIME)?;
     let cluster = remote.cluster().await?;
     Series::create(&directory)?;
-    nightly::check_cluster(&Series::open(&directory)?, cluster)?;
+    let series = Series::open(&directory)?;
+    nightly::check_cluster(&series, cluster)?;
     let plan = Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) };
     settings::save(&plan)?;
+    warn_of_surplus(&plan, &series);
     report_to(&remote, &plan, |_| {}).await;
     let has_timer = manager::has_systemd();
     if has_timer {
@@ -78,6 +80,20 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
             )
         }
     })
+}
+
+/// An omitted flag gets its default, which may keep less than before, or than the other machines do.
+fn warn_of_surplus(plan: &Plan, series: &Series) {
+    let surplus = plan.surplus_archives(series);
+    if surplus > 0 {
+        warn(&format!(
+            "these settings do not keep the oldest {surplus} of the {} archives in {}, so the next backup may delete them; \
+             to keep them, repeat this command with a --keep above {}",
+            series.archives.len(),
+            plan.directory.display(),
+            series.chains().len()
+        ));
+    }
 }
 
 async fn turn_off(output: Output) -> ExitResult {

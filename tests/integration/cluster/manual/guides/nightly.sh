@@ -40,6 +40,15 @@ damage() {
     truncate -s -10 nas/keelfs/00000"$1"-*
 }
 
+# Archive N gets the name of day N, up to 9.
+spread_over_days() {
+    local archive name
+    for archive in nas/keelfs/*.zst; do
+        name=${archive##*/}
+        mv "$archive" "nas/keelfs/${name:0:6}-2020-01-${name:4:2}T030000Z-${name##*-}"
+    done
+}
+
 # night MACHINE: a file changes, and the machine makes a backup.
 night() {
     nights=$((${nights-0} + 1))
@@ -118,10 +127,16 @@ rm nas/keelfs/000006-*
 doctor_finds '.*lacks an archive'
 says 'a new chain' ssh keel1 keelfs nightly run
 doctor_finds 'good'
+
+# Short chains do not push out the history.
+ssh keel1 keelfs nightly on $backups --keep 2
 ssh keel1 keelfs nightly run --full
+has_archives '1-full 2-changes 3-changes 4-changes 5-full 7-changes 8-full 9-full'
+spread_over_days
+says 'the oldest 6 of the 8 archives' ssh keel1 keelfs nightly on $backups --keep 2 --increments 0
 
 # The damaged chain does not push out the intact one before it.
-ssh keel1 keelfs nightly on $backups --keep 4
+ssh keel1 keelfs nightly on $backups --keep 4 --increments 0
 says 'does not count' ssh keel1 keelfs nightly run --full
 ssh keel1 keelfs verify "$backups/000001-*"
 
@@ -137,6 +152,7 @@ for _ in 1 2 3 4; do
 done
 has_archives '1-full 2-changes 3-full 4-changes'
 ssh keel1 'head -c 512000 /dev/urandom >/srv/shared/medium'
+spread_over_days
 night keel1
 has_archives '3-full 4-changes 5-full'
 test -e nas/keelfs/unrelated

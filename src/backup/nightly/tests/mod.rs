@@ -1,3 +1,5 @@
+mod history;
+
 use super::record::Record;
 use super::*;
 use crate::archive::{FORMAT, Kind, Member, Start, Writer};
@@ -12,25 +14,32 @@ fn plan(keep: u32, increments: u32) -> Plan {
     Plan { directory: "/nas".into(), keep, increments, every_seconds: DAY.as_secs() }
 }
 
-/// An archive for each letter: `F` is a full backup, and `i` an increment. Archive N ends at entry N.
+/// An archive for each letter: `F` is a full backup, and `i` an increment. Archive N is of day N and entry N.
 fn series(kinds: &str) -> (TempDir, Series) {
     let directory = TempDir::new().unwrap();
     Series::create(directory.path()).unwrap();
     let mut series = Series::open(directory.path()).unwrap();
     for (entry, kind) in (0..).zip(kinds.chars()) {
-        let archive = series.next_archive(UNIX_EPOCH, kind == 'F');
-        let since = (kind == 'i').then(|| entry - 1);
-        let (path, of_snapshot, of_disk, schedules) = ("/".into(), false, false, Vec::new());
-        let start = Start { format: FORMAT, cluster: CLUSTER, path, entry, since, of_snapshot, of_disk, schedules };
-        let mut file = fs::File::create(&archive.path).unwrap();
-        let mut writer = Writer::new(&mut file, &start).unwrap();
-        let (path, atime, mtime, xattrs) = Default::default();
-        let kind = Kind::Directory { names: since.map(|_| Vec::new()) };
-        writer.member(&Member { path, kind, mode: 0o755, uid: 0, gid: 0, atime, mtime, xattrs }).unwrap();
-        writer.finish().unwrap();
-        series.archives.push(archive);
+        append(&mut series, UNIX_EPOCH + DAY * entry as u32, &start(entry, (kind == 'i').then(|| entry - 1)));
     }
     (directory, series)
+}
+
+fn start(entry: u64, since: Option<u64>) -> Start {
+    let (path, of_snapshot, of_disk, schedules) = ("/".into(), false, false, Vec::new());
+    Start { format: FORMAT, cluster: CLUSTER, path, entry, since, of_snapshot, of_disk, schedules }
+}
+
+fn append(series: &mut Series, time: SystemTime, start: &Start) -> PathBuf {
+    let archive = series.next_archive(time, start.since.is_none());
+    let mut file = fs::File::create(&archive.path).unwrap();
+    let mut writer = Writer::new(&mut file, start).unwrap();
+    let (path, atime, mtime, xattrs) = Default::default();
+    let kind = Kind::Directory { names: start.since.map(|_| Vec::new()) };
+    writer.member(&Member { path, kind, mode: 0o755, uid: 0, gid: 0, atime, mtime, xattrs }).unwrap();
+    writer.finish().unwrap();
+    series.archives.push(archive.clone());
+    archive.path
 }
 
 /// A cluster that has a record of this archive.
@@ -88,6 +97,28 @@ fn only_intact_chains_count_as_kept() {
     assert_eq!([1, 2, 3, 4].map(deleted), [6, 4, 2, 0]);
     truncate(&series.archives[4]);
     assert_eq!([1, 2, 3, 4].map(deleted), [6, 2, 0, 0]);
+}
+
+#[test]
+fn short_chains_delete_nothing_and_are_not_read() {
+    let (_directory, series) = series("FiiiiiiFiiiiiiFiiiiiiFFFFF");
+    assert!(plan(4, 6).pruning(&series, &mut |_, _| panic!("an archive is read")).surplus.is_empty());
+}
+
+#[test]
+fn summer_time_does_not_delay_the_deletion() {
+    let (_directory, mut series) = series("FiFiF");
+    series.archives[4].time -= DAY / 24;
+    assert_eq!(plan(2, 1).pruning(&series, &mut |_, _| {}).surplus.len(), 2);
+}
+
+#[test]
+fn backups_of_one_directory_do_not_displace_those_of_the_whole_tree() {
+    let (_directory, mut series) = series("F");
+    let of_app = Start { path: "/app".into(), ..start(1, None) };
+    let [oldest, ..] = [1, 2, 3].map(|day| append(&mut series, UNIX_EPOCH + DAY * day, &of_app));
+    let surplus = plan(2, 0).pruning(&series, &mut |_, _| {}).surplus;
+    assert_eq!(Vec::from_iter(surplus.into_iter().map(|archive| archive.path)), [oldest]);
 }
 
 #[test]
