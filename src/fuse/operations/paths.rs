@@ -68,7 +68,8 @@ impl Call {
         if !is_wanted || may_sleep || !self.proxy().has_lease() {
             return false;
         }
-        if found.is_none() && self.must_ask_again() {
+        let is_directory = found.is_some_and(|found| found.kind == FileKind::Directory);
+        if !is_directory && self.must_ask_again() {
             return false;
         }
         let Some(id) = names.grant(name, self.caller()) else { return false };
@@ -81,7 +82,7 @@ impl Call {
 
     /// Whether the caller may cache a name only if its system call then sends another request. If one of several
     /// [threads](crate::callers::threads) goes on to compute, that request is its only proof of progress. So such a caller
-    /// must ask for the attributes behind the name, and caches no missing name.
+    /// caches only names of directories, whose attributes it needs to continue its path.
     pub fn must_ask_again(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }

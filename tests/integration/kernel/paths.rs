@@ -98,21 +98,21 @@ impl Scene<'_> {
             let expected = self.look(&self.there);
             seen.into_iter().find(|seen| *seen != expected).map(|seen| format!("{seen}, not {expected}"))
         };
-        // Only a process with one thread makes the kernel cache a missing name.
-        let mut shell = Command::new("sh");
-        shell.args(["-c", "ulimit -t 60; while :; do test -e \"$0\"; done"]).arg(self.here.join(MISSING));
-        let creates_name = matches!(self.change, Change::CreateFile | Change::CreateAndUndo | Change::Transaction);
-        let shell = creates_name.then(|| shell.spawn()).transpose()?;
+        // Only a process with one thread makes the kernel cache other names than those of directories. Unlike `stat`, a
+        // path that leads through a file does not ask for the file's attributes.
+        let script = r#"ulimit -t 60; while :; do test -e "$0/below"; test -e "$1"; done"#;
+        let mut shell =
+            Command::new("sh").args(["-c", script]).args([FILE, MISSING].map(|path| self.here.join(path))).spawn()?;
         scope(|scope| {
             let walkers = [0, 19].map(|nice| scope.spawn(move || walk(nice)));
             sleep(warming);
             let changed = self.apply();
             is_complete.store(true, SeqCst);
             let results = walkers.map(|walker| walker.join().expect("no panic"));
-            if let Some(mut shell) = shell {
-                shell.kill()?;
-                shell.wait()?;
-            }
+
+            shell.kill()?;
+            shell.wait()?;
+
             changed.map(|()| results.into_iter().flatten().next())
         })
     }

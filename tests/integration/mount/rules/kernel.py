@@ -16,7 +16,7 @@ STRANGER = 1234
 CAPABILITY = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override", "--securebits=+no_setuid_fixup"]
 AS_STRANGER = ["setpriv", f"--reuid={STRANGER}", *CAPABILITY]
 ROOT = 1
-LOOKUP, GETATTR, SETATTR, UNLINK, RENAME = 1, 3, 4, 10, 12
+LOOKUP, GETATTR, SETATTR, RMDIR, RENAME = 1, 3, 4, 11, 12
 OPEN, READ, WRITE, GETXATTR, LISTXATTR, INIT = 14, 15, 16, 22, 23, 26
 NOTIFY_INVAL_INODE, NOTIFY_STORE = 2, 4
 FATTR_ATIME = 1 << 4

@@ -2,7 +2,7 @@
 
 import os
 
-from kernel import LOOKUP, STRANGER, UNLINK, names
+from kernel import LOOKUP, RMDIR, STRANGER, names
 from scene import LATE_TIME, has_passed, play, until
 
 
@@ -11,12 +11,12 @@ def cache(scene, name, thread=None):
     return until(lambda: scene.kernel.lookup(scene.top, name, thread).name_time)
 
 
-def cache_and_stall(scene, name):
-    return cache(scene, name, scene.thread(is_stalled=True))[0]
+def cache_and_stall(scene):
+    return cache(scene, "directory", scene.thread(is_stalled=True))[0]
 
 
 def expect_path_to_wait_after(scene, change):
-    begun = cache_and_stall(scene, "file")
+    begun = cache_and_stall(scene)
     change()
     scene.expect_wait(scene.kernel.send_getattr(scene.top), begun)
 
@@ -28,13 +28,13 @@ def expect_uncached(scene, name):
 @play
 def a_path_waits_for_an_old_name(scene, _kernel):
     """WaitInParent, CountFromProof"""
-    expect_path_to_wait_after(scene, scene.path.unlink)
+    expect_path_to_wait_after(scene, scene.directory.rmdir)
 
 
 @play
 def a_path_waits_for_an_old_owner(scene, _kernel):
     """DoubtWithInode"""
-    expect_path_to_wait_after(scene, lambda: os.chown(scene.path, STRANGER, -1))
+    expect_path_to_wait_after(scene, lambda: os.chown(scene.directory, STRANGER, -1))
 
 
 @play
@@ -46,9 +46,9 @@ def a_path_waits_after_a_chmod_of_the_parent(scene, _kernel):
 @play
 def a_path_waits_after_a_lost_lease(scene, kernel):
     """DoubtWithoutLease"""
-    begun = cache_and_stall(scene, "file")
+    begun = cache_and_stall(scene)
     with scene.losing_the_lease():
-        scene.path.unlink()
+        scene.directory.rmdir()
         request = kernel.send_getattr(scene.top)
     scene.expect_wait(request, begun)
 
@@ -56,8 +56,8 @@ def a_path_waits_after_a_lost_lease(scene, kernel):
 @play
 def the_parent_of_a_name_in_doubt_is_not_cached(scene, kernel):
     """AskWhileInDoubt"""
-    begun = cache_and_stall(scene, "file")
-    os.utime(scene.path)
+    begun = cache_and_stall(scene)
+    os.utime(scene.directory)
     until(lambda: kernel.getattr(scene.top))
     assert has_passed(LATE_TIME, begun)
 
@@ -72,18 +72,18 @@ def a_recorded_name_is_checked(scene, _kernel):
 
 
 @play
-def an_unlink_waits_for_lookups(scene, kernel):
+def a_removal_waits_for_lookups(scene, kernel):
     """AwaitLookups"""
-    begun = cache_and_stall(scene, "file")
-    scene.expect_wait(kernel.send(UNLINK, scene.top, names("file")), begun)
+    begun = cache_and_stall(scene)
+    scene.expect_wait(kernel.send(RMDIR, scene.top, names("directory")), begun)
 
 
 @play
-def a_name_lasts_until_its_unlink_is_processed(scene, kernel):
+def a_name_lasts_until_its_removal_is_processed(scene, kernel):
     """EndOnlyWithProof"""
     remover = scene.thread(is_stalled=True)
-    begun, seconds = cache(scene, "file", remover)
-    kernel.call(UNLINK, scene.top, names("file"), remover)
+    begun, seconds = cache(scene, "directory", remover)
+    kernel.call(RMDIR, scene.top, names("directory"), remover)
     kernel.getattr(scene.top)
     assert has_passed(seconds, begun)
 
@@ -101,8 +101,8 @@ def a_name_keeps_its_time_in_a_rename(scene, kernel):
 @play
 def a_moved_directory_waits_for_its_old_name(scene, kernel):
     """WaitBeforeMove"""
-    begun = cache_and_stall(scene, "directory")
-    (scene.there / "directory").rename(scene.there / "new")
+    begun = cache_and_stall(scene)
+    scene.directory.rename(scene.there / "new")
     scene.expect_wait(kernel.send(LOOKUP, scene.top, names("new")), begun)
 
 
@@ -137,10 +137,11 @@ def a_lookup_that_creates_an_inode_caches_no_name(scene, kernel):
 def one_of_several_threads_must_ask_again(scene, kernel):
     """That request is the only proof of progress that the thread can give while it computes."""
     thread = scene.thread(is_stalled=True)
-    kernel.getattr(scene.file)
-    cache(scene, "file", thread)
+    kernel.getattr(kernel.lookup(scene.top, "directory").node)
+    cache(scene, "directory", thread)
     for _ in range(5):
-        entry = kernel.lookup(scene.top, "file", thread)
+        entry = kernel.lookup(scene.top, "directory", thread)
         assert entry.name_time == 0 or entry.attribute_time == 0
-        cache(scene, "missing")
-        assert kernel.lookup(scene.top, "missing", thread).name_time == 0
+        for name in ("file", "missing"):
+            cache(scene, name)
+            assert kernel.lookup(scene.top, name, thread).name_time == 0

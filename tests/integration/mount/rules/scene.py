@@ -41,7 +41,8 @@ class Scene:
         program, address, other = sys.argv[1:4]
         self.there = Path(other, name)
         self.path = self.there / "file"
-        (self.there / "directory").mkdir(parents=True)
+        self.directory = self.there / "directory"
+        self.directory.mkdir(parents=True)
         for file in ("file", "control"):
             (self.there / file).write_text("text")
             (self.there / file).chmod(0o666)
