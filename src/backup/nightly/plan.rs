@@ -16,6 +16,16 @@ pub struct Plan {
     pub every_seconds: u64,
 }
 
+impl Plan {
+    pub(crate) const INCREMENTS_MAX: u32 = 500;
+
+    /// `--increments 0` stays, because its user relies on archives that are complete by themselves.
+    pub(crate) fn with_longest_chains(&self) -> Plan {
+        let increments = if self.increments == 0 { 0 } else { Plan::INCREMENTS_MAX };
+        Plan { directory: self.directory.clone(), increments, ..*self }
+    }
+}
+
 /// Whether a backup of this time is neither overdue, nor far in the future.
 pub fn is_on_time(time: SystemTime, every_seconds: u64, now: SystemTime) -> bool {
     match now.duration_since(time) {

@@ -2,6 +2,7 @@
 
 use super::remote::RemoteArgs;
 use super::values;
+use crate::backup::nightly::Plan;
 use clap::{Args, value_parser};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub struct NightlyArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=10_000))]
     pub keep: u32,
     /// How many incremental backups follow a full backup
-    #[arg(long, value_name = "COUNT", default_value_t = 6, value_parser = value_parser!(u32).range(..=500))]
+    #[arg(long, value_name = "COUNT", default_value_t = 6, value_parser = value_parser!(u32).range(..=i64::from(Plan::INCREMENTS_MAX)))]
     pub increments: u32,
     /// The time between two backups, if you have changed it with `systemctl edit keelfs-nightly.timer`
     #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = values::duration)]

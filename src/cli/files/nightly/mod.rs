@@ -63,8 +63,9 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     let series = Series::open(&directory)?;
     nightly::check_cluster(&series, cluster)?;
     let plan = Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) };
+    let former = settings::load().ok().flatten();
     settings::save(&plan)?;
-    warn_of_surplus(&plan, &series);
+    warn_of_surplus(&plan, former, &series);
     report_to(&remote, &plan, |_| {}).await;
     let has_timer = manager::has_systemd();
     if has_timer {
@@ -83,7 +84,7 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
 }
 
 /// An omitted flag gets its default, which may keep less than before, or than the other machines do.
-fn warn_of_surplus(plan: &Plan, series: &Series) {
+fn warn_of_surplus(plan: &Plan, former: Option<Plan>, series: &Series) {
     let surplus = plan.surplus_archives(series);
     if surplus > 0 {
         warn(&format!(
@@ -92,6 +93,11 @@ fn warn_of_surplus(plan: &Plan, series: &Series) {
             series.archives.len(),
             plan.directory.display(),
             series.chains().len()
+        ));
+    } else if let Some(former) = former.filter(|former| former.keep > plan.keep) {
+        warn(&format!(
+            "--keep is now {}, lower than before; to keep as many backups, repeat this command with --keep {}",
+            plan.keep, former.keep
         ));
     }
 }

@@ -98,9 +98,7 @@ impl Round<'_> {
             return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
         series.unfinished.iter().try_for_each(|file| remove(file))?;
-        let base = if args.full { None } else { self.base(&series, cluster).await? };
-        let new = series.next_archive(SystemTime::now(), base.is_none());
-        self.save(&new, base.map(Since::Archive)).await?;
+        let new = if args.full { self.save(&series, None).await? } else { self.save_next(&series, cluster).await? };
         last_run.archive = Some(new.path.clone());
         let note_own = |record: &mut Record| {
             note_success(record, &new);
@@ -111,16 +109,31 @@ impl Round<'_> {
         Ok(RoundOutcome { newest: new.path, is_own: true, deleted: self.prune(&series)? })
     }
 
-    /// The archive that the next one continues. `None`: a new chain begins.
-    async fn base(&self, series: &Series, cluster: Uuid) -> ExitResult<Option<PathBuf>> {
+    /// Continue the newest chain, or begin a new one.
+    async fn save_next(&self, series: &Series, cluster: Uuid) -> ExitResult<Archive> {
         let root = TreePath::root();
         let records = Records::load(self.tree).await.map_err(|failure| ExitError::call("back up", &root, &failure))?;
         let subject = Subject { cluster, path: self.remote.whole_path(&root), records };
         let base = self.plan.base(series, &subject, &mut progress());
-        Ok(base.inspect_err(|why| warn(&format!("{why}; a full backup begins a new chain"))).unwrap_or_default())
+        // After a short chain, more than `keep` chains stay, and may take the space of the next full backup. Only further
+        // backups make the oldest chain old enough to go.
+        let may_postpone = base == Ok(None) && series.chains().len() > self.plan.keep as usize;
+        let base = base.inspect_err(|why| warn(&format!("{why}; a full backup begins a new chain")));
+        let saved = self.save(series, base.unwrap_or_default()).await;
+        if let Err(error) = &saved
+            && may_postpone
+            && let Ok(base @ Some(_)) = self.plan.with_longest_chains().base(series, &subject, &mut progress())
+        {
+            warn(&format!("{}; the full backup is postponed, and the newest chain continues", error.message));
+            return self.save(series, base).await;
+        }
+        saved
     }
 
-    async fn save(&self, archive: &Archive, since: Option<Since>) -> ExitResult {
+    /// Without a base, this makes a full backup.
+    async fn save(&self, series: &Series, base: Option<PathBuf>) -> ExitResult<Archive> {
+        let archive = series.next_archive(SystemTime::now(), base.is_none());
+        let since = base.map(Since::Archive);
         let destination = ArchiveTarget::open(Some(&archive.path))?;
         let (path, since) = (&TreePath::root(), since.as_ref());
         let job = BackupJob { path, snapshot: None, since, destination: &destination, compression: Compression::Zstd };
@@ -128,7 +141,8 @@ impl Round<'_> {
         destination.keep_if(|written| {
             check_intact(&verify::of_file(written, &mut progress())?)?;
             self.check_lock()
-        })
+        })?;
+        Ok(archive)
     }
 
     /// Delete the chains that are too many. Returns the number of their archives.

@@ -188,6 +188,17 @@ night keel1
 has_archives '3-full 4-changes 5-full 6-changes'
 soon status_is_silent keel2
 
+# A short chain takes the space of the next full backup, and the backups go on.
+ssh keel1 "mount -t tmpfs -o size=3500K tmpfs $backups && head -c 1M /dev/urandom >/srv/shared/medium"
+says 'lower than before' ssh keel1 keelfs nightly on $backups --keep 1 --increments 1
+ssh keel1 keelfs nightly on $backups --keep 2 --increments 1
+for _ in 1 2 3; do
+    ssh keel1 keelfs nightly run --full
+done
+night keel1
+says 'is postponed' ssh keel1 keelfs nightly run
+ssh keel1 "keelfs verify $backups && rm /srv/shared/medium && umount $backups"
+
 # --- a dead machine, and a new cluster
 
 ssh keel1 'systemctl stop keelfs && keelfs umount --lazy /srv/shared'
