@@ -5,7 +5,8 @@
 //!
 //! `sim` checks that a seed replays exactly, then runs the seeds of `KEELFS_SEEDS` (`A..B`), or a few by default;
 //! `sim --seeds A..B` runs these seeds; `sim --bugs [NAME…]` checks that each deliberate bug, or these, are found;
-//! `sim --one SEED` runs one seed in this process, and with `KEELFS_SIM_TRACE` prints every event.
+//! `sim --one SEED` runs one seed in this process, and with `KEELFS_SIM_TRACE` prints every event;
+//! `sim --full-node` runs only the script [`world::full_node`], with which `sim` begins.
 //!
 //! Absent: scrubbing, and the kernel's side of the mounts. The chaos tests cover these.
 
@@ -73,6 +74,13 @@ fn main() -> ExitCode {
             let outcome = world::World::new(runner::number(seed)).run();
             println!("{}", report::line(&outcome));
             ExitCode::SUCCESS
+        }
+        ["--full-node"] => {
+            note_panics();
+            start_logging();
+            let violation = world::full_node::play().err();
+            println!("a full node catches up with the witness ... {}", violation.as_deref().unwrap_or("ok"));
+            if violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         ["--bugs", names @ ..] => runner::bugs(names),
         ["--seeds", range] => runner::seeds(runner::range(range)),

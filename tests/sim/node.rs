@@ -284,6 +284,7 @@ pub struct Environment {
     pub founded: bool,
     /// The number of client programs on each node.
     pub programs: u64,
+    pub rewriting: Rewriting,
 }
 
 const SYNC_MS: (u64, u64) = (1, 6);
@@ -380,6 +381,7 @@ impl Node {
             history: environment.history.clone(),
             rng: Rng::new(environment.seed, 1000 * self.id + self.incarnation),
             programs: environment.programs,
+            rewriting: environment.rewriting,
             campaigns: std::mem::take(&mut self.campaigns),
         };
         machine.within(&environment.network, self.wall_offset_ms, || drop(tokio::spawn(start.run())));
@@ -466,6 +468,7 @@ struct Start {
     history: History,
     rng: Rng,
     programs: u64,
+    rewriting: Rewriting,
     campaigns: bool,
 }
 
@@ -497,7 +500,7 @@ impl Start {
             tokio::spawn(campaign(replica.clone()));
         }
         let rewriter = replica.clone();
-        tokio::spawn(async move { rewriter.rewrite_worn_files(Rewriting::Always).await });
+        tokio::spawn(async move { rewriter.rewrite_worn_files(self.rewriting).await });
         tokio::spawn(snapshots::run(replica.clone(), stop.clone()));
         tokio::spawn(expiry::run(replica.clone(), stop.clone()));
         tokio::spawn(members::register_start(server.clone(), replica.clone(), stop.clone()));

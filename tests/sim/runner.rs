@@ -28,10 +28,13 @@ pub fn range(text: &str) -> Range<u64> {
     number(from)..number(to)
 }
 
+fn this_program() -> Command {
+    Command::new(std::env::current_exe().unwrap_or_else(|e| panic!("cannot find the path of this program: {e}")))
+}
+
 /// Run one seed in its own process, with this deliberate bug if there is one.
 pub fn run(seed: u64, bug: Option<Bug>) -> Outcome {
-    let program = std::env::current_exe().unwrap_or_else(|e| panic!("cannot find the path of this program: {e}"));
-    let mut command = Command::new(program);
+    let mut command = this_program();
     command.args(["--one", &seed.to_string()]).stderr(Stdio::piped());
     match bug {
         Some(bug) => command.env("KEELFS_BUG", format!("{bug:?}")),
@@ -185,6 +188,9 @@ fn is_clean(seed: u64) -> bool {
 
 /// What `cargo test` runs.
 pub fn tests() -> ExitCode {
+    if !this_program().arg("--full-node").status().is_ok_and(|status| status.success()) {
+        return ExitCode::FAILURE;
+    }
     let given = std::env::var("KEELFS_SEEDS").ok().map(|text| range(&text));
     let regressions = std::thread::spawn(|| REGRESSIONS.into_iter().all(is_clean));
     if !replays_exactly() || !regressions.join().unwrap_or(false) {

@@ -4,6 +4,8 @@
 //! runs until it is idle, every disk that is not busy executes one batch, and the invariants are checked. The first
 //! phase has faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
 
+pub mod full_node;
+
 use crate::ballast;
 use crate::borrowers::Sleeper;
 use crate::clients::{self, History};
@@ -19,7 +21,7 @@ use keelfs::log::StorageError;
 use keelfs::log::simulated::Survival;
 use keelfs::net::{NodeId, Rejection};
 use keelfs::proxy::{Client, Proxy};
-use keelfs::raft::{Replica, Timing};
+use keelfs::raft::{Replica, Rewriting, Timing};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -130,6 +132,7 @@ impl World {
             history,
             founded: false,
             programs: PROGRAMS,
+            rewriting: Rewriting::Always,
         };
         let mut world = World {
             nodes: founders.keys().map(|id| Node::new(*id, *id, founders.clone(), seed)).collect(),
