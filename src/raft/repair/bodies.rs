@@ -89,7 +89,7 @@ pub async fn missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<
     blocking(move || Ok(all_missing(&log, &state, from, uncertain).take(ASKED_MAX).collect())).await
 }
 
-fn all_missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> impl Iterator<Item = u64> {
+pub fn all_missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> impl Iterator<Item = u64> {
     let is_missing =
         move |index: &u64| if uncertain.contains(index) { !log.has_import(*index) } else { !log.has_body(*index) };
     state.live_bodies(from).map(|index| index.0).filter(is_missing)
@@ -106,7 +106,7 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetch every missing body that this node needs for `state`. At the `uncertain` indexes, which are all
+    /// Fetch every missing body from `from` on that this node needs for `state`. At the `uncertain` indexes, which are all
     /// above the purge point, the log's own bodies do not count: these entries may never have been committed. Peers
     /// send only bodies of entries that they have applied ([`serve`]). `progress` gets the bytes of files that are
     /// still missing. Returns the dead bodies. If no node sends some body, the others are fetched before this fails, so
@@ -115,20 +115,22 @@ impl Fetcher {
         &mut self,
         state: &State,
         retention: &Retention,
+        mut from: LogIndex,
         uncertain: Range<u64>,
         progress: impl Fn(u64),
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
-        let mut from = LogIndex(0);
         let bytes = |index| state.used_bytes(LogIndex(index));
-        let mut remaining: u64 = 0;
+        let bytes_from =
+            |log: &Log, from| compute(|| all_missing(log, state, from, uncertain.clone()).map(bytes).sum());
+        let mut remaining: u64 = bytes_from(&self.log, from);
         let mut failures = Vec::new();
         loop {
             // The horizon may overtake a witness on a slow link.
             let first = retention.first_needed(state);
-            if first >= from {
+            if first > from {
                 from = first;
-                remaining = compute(|| all_missing(&self.log, state, from, uncertain.clone()).map(bytes).sum());
+                remaining = bytes_from(&self.log, from);
             }
             progress(remaining);
             let (mut wanted, mut wanted_bytes) = (Vec::new(), 0);

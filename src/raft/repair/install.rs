@@ -9,16 +9,20 @@
 //!
 //! This order makes it safe against crashes. Until the rename, the disk contains the old log and the old snapshot, a
 //! file that the next start removes, and some bodies without references, which are reclaimed. After the rename,
-//! everything to which the new state refers is durable.
+//! every fetched body is durable.
 //!
 //! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees
 //! [dead bodies](super::dead_bodies), and the next transfer gets further.
 //!
+//! The bodies of entries that this node has applied are never fetched. The node may have freed them, and after a power
+//! failure the leader may not know that they are dead, until it commits with this node's help. They might not fit, and
+//! a witness cannot send them. If such a body was lost instead, reads and the scrub repair it, as without a transfer.
+//!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but most of the bodies have arrived by then.
 
-use super::bodies::Fetcher;
-use crate::base::blocking::{blocking, disk_full, io_error, is_full};
+use super::bodies::{Fetcher, all_missing};
+use crate::base::blocking::{blocking, compute, disk_full, io_error, is_full};
 use crate::base::types::*;
 use crate::parts::Parts;
 use crate::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
@@ -26,7 +30,7 @@ use crate::storage::machine::Raft;
 use crate::storage::snapshot::{self, Received, SnapshotData};
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
-use keelfs_fs::{Importer, State};
+use keelfs_fs::{Importer, LogIndex, State};
 use keelfs_net::{Message, NodeId};
 use std::io;
 use std::sync::Arc;
@@ -170,14 +174,17 @@ async fn install(
     let log = parts.log.clone();
     let mut fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
     let copying = parts.catching_up.begin_copy(parts.own);
+    let unapplied = LogIndex(parts.published.applied().0 + 1);
     // Without an end: entries that a leader appends meanwhile may be truncated again, and their bodies with them.
     // Fetched bodies remain.
-    let uncertain = parts.published.applied().0 + 1..u64::MAX;
+    let uncertain = unapplied.0..u64::MAX;
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
         parts.retention.hear(state.applied());
     }
-    let dead = fetcher.fetch_missing(&state, &parts.retention, uncertain, |remaining| copying.note(remaining)).await?;
+    let progress = |remaining| copying.note(remaining);
+    let mut dead = fetcher.fetch_missing(&state, &parts.retention, unapplied, uncertain, progress).await?;
     let first = parts.retention.first_needed(&state);
+    compute(|| dead.extend(all_missing(&log, &state, first, 0..0).take_while(|index| *index < unapplied.0)));
     let (free, needed) = log.space_for_snapshot();
     // The own snapshot may be small. The file of this one is about as long as its items.
     if free < needed.max(bytes + bytes / 8) {

@@ -17,7 +17,7 @@ use crate::storage::machine::Raft;
 use crate::storage::snapshot;
 use anyhow::Context;
 use bytes::Bytes;
-use keelfs_fs::{Importer, State};
+use keelfs_fs::{Importer, LogIndex, State};
 use keelfs_log::{Log, StorageError};
 use keelfs_net::{Message, NodeId};
 use parking_lot::Mutex;
@@ -144,7 +144,7 @@ async fn fetch_from(
     // The bodies of entries that are not known to be committed may differ.
     let trusted = log.committed().or(held.last_purged).map_or(0, |id| id.index + 1);
     let uncertain = trusted..held.last.map_or(trusted, |last| last.index + 1);
-    let dead = fetcher.fetch_missing(&state, retention, uncertain, |_| ()).await?;
+    let dead = fetcher.fetch_missing(&state, retention, LogIndex(0), uncertain, |_| ()).await?;
     let (writing, stored, first) = (log.clone(), meta.clone(), retention.first_needed(&state));
     blocking(move || {
         snapshot::check_bodies(&writing, &state, first, &dead)?;

@@ -81,21 +81,21 @@ async fn fetched_bodies_are_stored() {
     let log = open(&disk);
     let mut on_full = fetcher(&log, vec![source, source]);
     let why = on_full
-        .fetch_missing(&state, &Retention::new(2), 0..0, |_| ())
+        .fetch_missing(&state, &Retention::new(2), LogIndex(0), 0..0, |_| ())
         .await
         .expect_err("there is no space")
         .to_string();
     assert!(why.contains("disk is full"), "{why}");
     assert_eq!(lacks(&log, &live), 20);
     disk.set_capacity(None);
-    on_full.fetch_missing(&state, &Retention::new(2), 0..0, |_| ()).await.unwrap();
+    on_full.fetch_missing(&state, &Retention::new(2), LogIndex(0), 0..0, |_| ()).await.unwrap();
     assert_eq!(lacks(&log, &live), 0);
 
     // The first peer cannot read a body and then disconnects. The next one is asked for that body too.
     let stop = CancellationToken::new();
     let log = open(&SimulatedDisk::new());
     let sources = vec![(7, serve_breaking_off(stop.clone()).await), source];
-    fetcher(&log, sources).fetch_missing(&state, &Retention::new(2), 0..0, |_| ()).await.unwrap();
+    fetcher(&log, sources).fetch_missing(&state, &Retention::new(2), LogIndex(0), 0..0, |_| ()).await.unwrap();
     assert_eq!(lacks(&log, &live), 0);
     stop.cancel();
 }
@@ -105,9 +105,15 @@ async fn only_bodies_of_uncertain_entries_are_fetched_again() {
     let (_cluster, source, state, live) = with_files().await;
     let doubtful = 0..u64::MAX;
     let log = open(&SimulatedDisk::new());
-    fetcher(&log, vec![source]).fetch_missing(&state, &Retention::new(2), doubtful.clone(), |_| ()).await.unwrap();
+    fetcher(&log, vec![source])
+        .fetch_missing(&state, &Retention::new(2), LogIndex(0), doubtful.clone(), |_| ())
+        .await
+        .unwrap();
     assert!(
-        fetcher(&log, Vec::new()).fetch_missing(&state, &Retention::new(2), doubtful.clone(), |_| ()).await.is_ok()
+        fetcher(&log, Vec::new())
+            .fetch_missing(&state, &Retention::new(2), LogIndex(0), doubtful.clone(), |_| ())
+            .await
+            .is_ok()
     );
 
     let log = open(&SimulatedDisk::new());
@@ -118,5 +124,10 @@ async fn only_bodies_of_uncertain_entries_are_fetched_again() {
     };
     durable(|done| log.append((0..=*live.last().unwrap()).map(entry).collect(), done)).await.unwrap();
     assert_eq!(lacks(&log, &live), 0);
-    assert!(fetcher(&log, Vec::new()).fetch_missing(&state, &Retention::new(2), doubtful, |_| ()).await.is_err());
+    assert!(
+        fetcher(&log, Vec::new())
+            .fetch_missing(&state, &Retention::new(2), LogIndex(0), doubtful, |_| ())
+            .await
+            .is_err()
+    );
 }
