@@ -381,6 +381,12 @@ impl Log {
         self.shared.free_space()
     }
 
+    /// The same, if so many bytes were returned to the file system.
+    #[doc(hidden)]
+    pub fn free_space_after(&self, freed_bytes: u64) -> FreeSpace {
+        self.shared.free_space_after(freed_bytes)
+    }
+
     /// The released name.
     #[doc(hidden)]
     pub fn room(&self) -> FreeSpace {

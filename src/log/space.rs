@@ -117,10 +117,15 @@ impl Shared {
     }
 
     pub fn free_space(&self) -> FreeSpace {
+        self.free_space_after(0)
+    }
+
+    pub fn free_space_after(&self, freed_bytes: u64) -> FreeSpace {
         let segment = self.options.segment_bytes;
         let unused = self.unused();
+        let disk_bytes = unused.disk_bytes.saturating_add(freed_bytes);
         // Only whole segments count, because smaller ones cannot be allocated.
-        let segments = unused.disk_bytes.saturating_sub(segment / SLACK_PARTS) / segment + unused.segments;
+        let segments = disk_bytes.saturating_sub(segment / SLACK_PARTS) / segment + unused.segments;
         let active = unused.active_bytes;
         FreeSpace {
             free: (segments * segment + active).saturating_sub(self.spares_wanted() as u64 * segment),

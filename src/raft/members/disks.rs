@@ -39,6 +39,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
+/// About how many bytes a record of the log needs in addition to its command and body.
+pub const RECORD_BYTES: usize = 168;
 /// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The space that only votes may use.

@@ -54,6 +54,8 @@ pub const COVERED: u8 = 17;
 pub const HORIZON: u8 = 18;
 /// The indexes of entries. The response has those that are applied, and to whose bodies no file refers.
 pub const DEAD_BODIES: u8 = 19;
+/// The index of an entry. The response is the disk space, in bytes, of the live bodies from there on.
+pub const LIVE_BYTES: u8 = 20;
 
 /// A message with this header.
 pub fn message<T: Serialize>(kind: u8, header: &T, body: Bytes) -> Result<Message, CodecError> {
@@ -356,7 +358,7 @@ pub fn is_sound(message: &Message) -> bool {
         TRANSFER => is::<Transfer>(message),
         SNAPSHOT_BEGIN => header::<SnapshotBegin>(message).is_ok_and(|begin| begin.meta.snapshot_meta().is_ok()),
         SNAPSHOT_ITEMS => is::<SnapshotItems>(message) && items(message.body.clone()).is_ok(),
-        SNAPSHOT_END | SNAPSHOT_PROGRESS | COVERED | HORIZON => is::<u64>(message),
+        SNAPSHOT_END | SNAPSHOT_PROGRESS | COVERED | HORIZON | LIVE_BYTES => is::<u64>(message),
         FETCH_BODIES => is::<Vec<u64>>(message) || is::<Vec<FetchedBody>>(message),
         DEAD_BODIES => is::<Vec<u64>>(message),
         FETCH_ENTRIES => {

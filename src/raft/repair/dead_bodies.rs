@@ -8,18 +8,24 @@
 //! * The leader's state is committed, and a dead body never becomes live again. No later leader or crash undoes that.
 //! * The node applies at least that state before it answers a linearizable read, or serves as the leader.
 //! * A stale read of a freed body fails as with any missing body. It never returns other bytes.
+//! * A later leader may send an older snapshot. The [install](super::install) does not need the freed bodies.
 //!
-//! Cost: until the node has caught up, its disk alone lacks the old contents of those files. So it frees nothing before
-//! it has run out of space.
+//! Cost: until the node has caught up, its disk alone lacks the old contents of those files. So it frees them only if it
+//! has run out of space, and the leader's files fit afterwards. That is an estimate: clients may write more, and a few
+//! small bodies free no space. The node also cannot send freed bodies to a second node that lags.
 
-use crate::base::blocking::{blocking, io_error};
+use crate::base::blocking::{blocking, compute, io_error};
+use crate::members::disks::RECORD_BYTES;
 use crate::parts::Parts;
-use crate::peers::messages::DEAD_BODIES;
+use crate::peers::messages::{DEAD_BODIES, LIVE_BYTES};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{LogIndex, State};
+use keelfs_log::Log;
+use serde::{Serialize, de::DeserializeOwned};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
 
 /// The most bodies in one request.
 const ASKED_MAX: usize = 16_384;
@@ -32,6 +38,12 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 pub fn among(state: &State, mut indexes: Vec<u64>) -> Vec<u64> {
     indexes.retain(|index| LogIndex(*index) <= state.applied() && !state.refers_to(LogIndex(*index)));
     indexes
+}
+
+/// Respond to a peer: the disk space of the live bodies from `from` on.
+pub fn live_bytes(log: &Log, state: &State, from: LogIndex) -> u64 {
+    // A witness has freed most bodies.
+    state.live_bodies(from).map(|index| stored_bytes(log, index.0).unwrap_or_else(|| state.used_bytes(index))).sum()
 }
 
 /// Free dead bodies whenever this node has refused data for lack of space.
@@ -51,23 +63,55 @@ pub async fn run(parts: Arc<Parts>) {
 
 /// Whether the leader says that this body is dead.
 pub async fn is_dead(parts: &Parts, index: u64) -> bool {
-    ask_leader(parts, &[index]).await.is_ok_and(|dead| dead == [index])
+    let indexes = vec![index];
+    ask_leader(parts, DEAD_BODIES, &indexes).await.is_ok_and(|dead| dead == Some(indexes))
 }
 
 /// Returns the number of freed bytes.
 async fn free(parts: &Parts) -> io::Result<u64> {
-    let (mut from, mut bytes) = (0, 0);
-    loop {
-        let stored = parts.log.stored_bodies(from, ASKED_MAX);
-        let Some(last) = stored.last() else { break };
+    let (mut from, mut dead) = (0, Vec::new());
+    while let stored @ [.., last] = &parts.log.stored_bodies(from, ASKED_MAX)[..] {
         from = last + 1;
-        let dead = ask_leader(parts, &stored).await?;
-        if !dead.is_empty() && !bugs::is_enabled(Bug::FullNodeKeepsDeadBodies) {
-            bytes += discard(parts, dead).await;
-        }
+        dead.extend(ask_leader::<Vec<u64>>(parts, DEAD_BODIES, &stored).await?.unwrap_or_default());
+    }
+    if bugs::is_enabled(Bug::FullNodeKeepsDeadBodies) {
+        dead.clear();
+    }
+    // An install relies on the bodies that it has found in the log, and changes which ones are needed.
+    let space = parts.space.clone().lock_owned().await;
+    let (needed, unneeded): (Vec<u64>, Vec<u64>) =
+        compute(|| dead.into_iter().partition(|index| parts.needs_body(LogIndex(*index))));
+    let mut bytes = discard(parts, &unneeded, space).await?;
+    if !needed.is_empty() && can_catch_up_without(parts, &needed).await? {
+        bytes += discard(parts, &needed, parts.space.clone().lock_owned().await).await?;
+    }
+    Ok(bytes)
+}
+
+/// Whether freeing these bodies gains enough space for the leader's live bodies that this node lacks.
+async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
+    let (log, state) = (&parts.log, parts.published.root());
+    let from = parts.retention.first_needed(&state).max(LogIndex(state.applied().0 + 1));
+    let Some(live) = ask_leader::<u64>(parts, LIVE_BYTES, &from).await? else { return Ok(false) };
+    let bytes_of = |indexes: &[u64]| indexes.iter().filter_map(|index| stored_bytes(log, *index)).sum();
+    let fetched = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
+    let space_after = log.free_space_after(compute(|| bytes_of(dead)));
+    Ok(space_after.all > log.free_space().all && space_after.with_reserve >= live.saturating_sub(fetched))
+}
+
+fn stored_bytes(log: &Log, index: u64) -> Option<u64> {
+    log.body_length(index).map(|length| u64::from(length) + RECORD_BYTES as u64)
+}
+
+async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io::Result<u64> {
+    let bytes = compute(|| parts.log.discard_bodies(dead));
+    let is_affected = |view: &Arc<State>| dead.iter().any(|index| view.refers_to(LogIndex(*index)));
+    if compute(|| parts.views.states().iter().any(is_affected)) {
+        tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
+        parts.views.end_all();
     }
     // Housekeeping does not wait for this lock, which the repeated tries to install a snapshot hold nearly always.
-    let (space, log) = (parts.space.clone().lock_owned().await, parts.log.clone());
+    let log = parts.log.clone();
     blocking(move || {
         let reclaimed = log.reclaim(&|_| true).map_err(io_error);
         drop(space);
@@ -77,23 +121,11 @@ async fn free(parts: &Parts) -> io::Result<u64> {
     Ok(bytes)
 }
 
-async fn discard(parts: &Parts, dead: Vec<u64>) -> u64 {
-    // An install relies on the bodies that it has found in the log.
-    let _space = parts.space.lock().await;
-    let bytes = parts.log.discard_bodies(&dead);
-    let is_affected = |view: &Arc<State>| dead.iter().any(|index| view.refers_to(LogIndex(*index)));
-    if parts.views.states().iter().any(is_affected) {
-        tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
-        parts.views.end_all();
-    }
-    bytes
-}
-
-/// Those of the bodies that are dead. None, if no other node is known to lead.
-async fn ask_leader(parts: &Parts, indexes: &[u64]) -> io::Result<Vec<u64>> {
+/// `None`: no other node is known to lead.
+async fn ask_leader<A: DeserializeOwned>(parts: &Parts, kind: u8, request: &impl Serialize) -> io::Result<Option<A>> {
     let leader = parts.reports.read(|report| report.current_leader);
     let Some(leader) = parts.peers.others().into_iter().find(|(node, _)| Some(*node) == leader) else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
-    Ok(parts.peers.ask(leader, DEAD_BODIES, &indexes, ANSWER_TIME).await?.0)
+    Ok(Some(parts.peers.ask(leader, kind, request, ANSWER_TIME).await?.0))
 }

@@ -5,6 +5,7 @@ use crate::base::blocking::blocking;
 use crate::base::errors::{STOPPING, unless_stopped};
 use crate::base::types::{Vote, entry_id, log_id};
 use crate::members::admission::NOT_ADMITTED;
+use crate::members::disks::RECORD_BYTES;
 use crate::parts::Parts;
 use crate::peers::messages::{self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended};
 use crate::repair::{bodies, dead_bodies};
@@ -22,8 +23,6 @@ use std::time::{Duration, Instant};
 const HASH_WAIT: Duration = Duration::from_secs(2);
 /// The most nodes that send entries to this process: its successive leaders.
 const LANES_MAX: usize = 64;
-/// About how many bytes a record of the log needs in addition to its command and body.
-const RECORD_BYTES: usize = 168;
 
 /// Why a vote is refused by a node that may be bound by a leader's promises.
 const SILENT: &str = "this node does not vote yet: another leader may be trusted";
@@ -99,6 +98,10 @@ impl Replica {
             messages::DEAD_BODIES => {
                 let (indexes, state) = (messages::header(&message)?, published.root());
                 answer(kind, &blocking(move || Ok(dead_bodies::among(&state, indexes))).await?)
+            }
+            messages::LIVE_BYTES => {
+                let (from, log, state) = (messages::header(&message)?, log.clone(), published.root());
+                answer(kind, &blocking(move || Ok(dead_bodies::live_bytes(&log, &state, from))).await?)
             }
             messages::FETCH_ENTRIES => {
                 let (range, log, published) = (messages::header(&message)?, log.clone(), published.clone());
