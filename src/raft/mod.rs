@@ -56,6 +56,8 @@ pub use leases::{LeaseCounts, Local};
 pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{MemberError, member_name};
+#[doc(hidden)]
+pub use recover::LostData;
 pub use recover::{LogEnd, lead_alone, log_end};
 pub use replica::Replica;
 pub use replica::gauges::Gauges;

@@ -9,9 +9,10 @@
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
 use super::base::types::{Entry, Membership, StoredMembership, log_id};
+use super::repair::lost;
 use super::storage::snapshot;
 use super::stored::StoredTree;
-use keelfs_fs::{LogIndex, Timestamp};
+use keelfs_fs::{Answer, FileKind, Ino, LogIndex, Piece, Query, State, Timestamp};
 use keelfs_log::{EntryId, Log};
 use keelfs_net::{NodeAddress, NodeId};
 use keelfs_protocol::Member;
@@ -21,6 +22,8 @@ use std::io;
 
 /// How many entries are searched for the time of the last change.
 const LOOK_BACK: u64 = 1000;
+/// How many entries of a directory are listed at once.
+const PAGE_ENTRIES: u32 = 1000;
 
 /// How recent the data of a stopped node is.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +46,67 @@ pub fn log_end(log: &Log) -> io::Result<Option<LogEnd>> {
         _ => None,
     });
     Ok(Some(LogEnd { last, changed }))
+}
+
+/// The data that a new cluster from this log would lack.
+#[derive(Default)]
+pub struct LostData {
+    /// Every path of every affected file, also in snapshots, sorted.
+    pub paths: Vec<Vec<u8>>,
+    bodies: Vec<LogIndex>,
+}
+
+impl LostData {
+    pub fn find(log: &Log) -> io::Result<LostData> {
+        let state = final_state(log)?;
+        let bodies = lost::find(log, &state, LogIndex(0)..=state.applied());
+        let paths = if bodies.is_empty() { Vec::new() } else { paths_with(&state, &bodies)? };
+        Ok(LostData { paths, bodies })
+    }
+
+    /// Have the node report the loss.
+    pub fn record(&self, log: &Log) -> io::Result<()> {
+        if self.bodies.is_empty() { Ok(()) } else { lost::save(log, &self.bodies) }
+    }
+}
+
+/// The paths of the files with data in these sorted bodies. A body stays live until the user has deleted all of them.
+fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
+    let is_lost = |piece: &Piece| matches!(piece, Piece::Body { index, .. } if bodies.binary_search(index).is_ok());
+    let mut directories = vec![(Vec::new(), Ino::ROOT)];
+    for snapshot in state.snapshots_with(Ino::ROOT, Ino::ROOT) {
+        directories.push(([b"/.snapshots/", snapshot.name.as_bytes()].concat(), snapshot.directory.ino));
+    }
+    let mut paths = Vec::new();
+    while let Some((parent, ino)) = directories.pop() {
+        let page = |after| state.answer(&Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }).map_err(io_error);
+        let mut after = 0;
+        while let Answer::Directory { entries, .. } = page(after)?
+            && let Some(last) = entries.last()
+        {
+            after = last.cookie;
+            for entry in entries {
+                let path = [&parent[..], b"/", entry.name.as_bytes()].concat();
+                let ino = entry.attributes.ino;
+                if entry.attributes.kind == FileKind::Directory {
+                    directories.push((path, ino));
+                } else if let Ok(Answer::Content(content)) =
+                    state.answer(&Query::Content { ino, offset: 0, length: u64::MAX })
+                    && content.pieces.iter().any(is_lost)
+                {
+                    paths.push(path);
+                }
+            }
+        }
+    }
+    paths.sort();
+    Ok(paths)
+}
+
+/// The state after the whole log.
+fn final_state(log: &Log) -> io::Result<State> {
+    let StoredTree { state, damage, .. } = StoredTree::replay(log.clone(), Vec::new())?;
+    damage.into_iter().next().map_or(Ok(state), |damage| Err(io::Error::other(damage)))
 }
 
 /// From its next start on, this node is the only member. It must have a new cluster id already.
@@ -85,10 +149,7 @@ async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
 
 /// Apply the whole log, and store the result as a snapshot that ends with this membership.
 async fn begin_with_snapshot(log: &Log, mut id: EntryId, members: Membership) -> io::Result<()> {
-    let StoredTree { mut state, damage, .. } = StoredTree::replay(log.clone(), Vec::new())?;
-    if let Some(damage) = damage.into_iter().next() {
-        return Err(io::Error::other(damage));
-    }
+    let mut state = final_state(log)?;
     id.index = id.index.max(state.applied().0 + 1);
     state.set_members(LogIndex(id.index), &[id.node]);
     let membership = (&StoredMembership::new(Some(log_id(id)), members)).into();

@@ -42,7 +42,7 @@ struct NodeResult {
     error: Option<String>,
     /// The first broken invariant, if any.
     broken: Option<String>,
-    /// The result of the scrub, if one was requested.
+    /// The result of the scrub, if one was requested, or if the node knows of damage that is not repaired.
     scrub: Option<ScrubStatus>,
     #[serde(skip)]
     is_down: bool,
@@ -96,7 +96,7 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         state_hash: None,
         error: report.error.clone(),
         broken: None,
-        scrub: None,
+        scrub: report.scrub.clone().filter(|scrub| scrub.damaged > scrub.mended),
         is_down: !report.responds(),
         is_witness: report.witness.is_some(),
     };

@@ -3,7 +3,7 @@
 use super::log::open;
 use crate::cli::args::RecoverArgs;
 use crate::cli::find;
-use crate::cli::output::{Output, confirm};
+use crate::cli::output::{Output, confirm, with_bytes};
 use crate::client;
 use crate::log::{DirectoryLock, Log};
 use crate::machine::console::{shell_word, warn};
@@ -14,10 +14,11 @@ use crate::monitor::health::is_witness;
 use crate::net::{Keys, lineage};
 use crate::node::{DataDirectory, witness};
 use crate::proxy::NodeStatus;
-use crate::raft::{LogEnd, lead_alone, log_end};
+use crate::raft::{LogEnd, LostData, lead_alone, log_end};
+use crate::text::printable;
 use crate::timing::MAJORITY_TIMEOUT;
 use futures_util::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use uuid::Uuid;
@@ -44,10 +45,12 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     }
     let lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
     let _locked = lock(&directory.path)?;
-    let log_end = log_end(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
+    let unchanged = open(&directory)?;
+    let log_end = log_end(&unchanged).context(|| format!("cannot read the log in {data}"))?;
     let log_end = log_end.ok_or_else(|| no_data(Exit::Failed))?;
+    let lost = find_lost(unchanged);
     if args.dry_run {
-        return report(&directory, &log_end, output);
+        return report(&directory, &log_end, &lost, output);
     }
     let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
     check_others(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
@@ -65,19 +68,43 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     }
     let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
     let log = Log::open(&directory.log())?;
+    let cannot_write = || format!("cannot write to {data}; try again with the same command");
+    lost.record(&log).context(cannot_write)?;
     // The id comes first: under the old one, this node could contradict a majority that comes back.
     directory.begin_successor(log_end.last.index)?;
-    lead_alone(&log, directory.node, &address, log_end.last)
-        .await
-        .context(|| format!("cannot write to {data}; try again with the same command"))?;
+    lead_alone(&log, directory.node, &address, log_end.last).await.context(cannot_write)?;
     let DataDirectory { cluster, node, .. } = &directory;
-    output.show(&json!({ "data": data.to_string(), "cluster": cluster, "node": node }), || {
+    let value = json!({ "data": data.to_string(), "cluster": cluster, "node": node, "damaged_files": files(&lost) });
+    output.show(&value, || {
         format!(
             "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `{}`. Then add the other \
              machines as new nodes: see --rejoin in `keelfs setup --help`",
             start_command(&local, keys.as_deref())
         )
     })
+}
+
+/// Names the files without data. Damage does not fail the command: the dry run must still show how recent the log is.
+fn find_lost(log: Log) -> LostData {
+    let lost = LostData::find(&log).unwrap_or_else(|why| {
+        warn(&format!("cannot tell whether all files have their data: {why}; prefer another node"));
+        LostData::default()
+    });
+    for path in &lost.paths {
+        warn(&format!("data is missing: {}", printable(path)));
+    }
+    if !lost.paths.is_empty() {
+        warn(
+            "this node lacks data of these files, usually because it was catching up. Another node may have it. After a \
+             recovery from this node, restore or delete the files, and delete the named snapshots. Until then, backups \
+             fail, and new nodes cannot catch up (docs/recovery.md)",
+        );
+    }
+    lost
+}
+
+fn files(lost: &LostData) -> Value {
+    lost.paths.iter().map(|path| with_bytes("path", path, json!({}))).collect()
 }
 
 /// `setup` starts the service and waits for the mount, but needs the settings of the package, with a certificate.
@@ -157,10 +184,11 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
     Ok(())
 }
 
-fn report(directory: &DataDirectory, log_end: &LogEnd, output: Output) -> ExitResult {
+fn report(directory: &DataDirectory, log_end: &LogEnd, lost: &LostData, output: Output) -> ExitResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
         "term": log_end.last.term, "index": log_end.last.index, "changed": changed(log_end),
+        "damaged_files": files(lost),
     });
     output.show(&value, || text(directory, log_end))
 }

@@ -16,6 +16,8 @@ use crate::space::with_slack;
 
 /// Number of bodies that are checked while the lock is held.
 const STEP_BODIES: usize = 1024;
+/// How much of a body is read to tell it from a hole.
+const PROBE_BYTES: u32 = 4096;
 
 /// The limits of one reclaim. They are taken with the barrier, and are durable when it has passed.
 struct Cutoff {
@@ -50,6 +52,19 @@ impl Log {
         let more = self.compact(unused, compaction)?;
         self.shared.remove_segments(unused)?;
         Ok(more)
+    }
+
+    /// Whether this body is missing, also if only a hole shows that. Usually reads one block at most, so it finds
+    /// little other damage.
+    #[doc(hidden)]
+    pub fn lacks_body(&self, index: u64) -> bool {
+        let Some(length) = self.body_length(index) else { return true };
+        if length < LARGE_BODY_BYTES {
+            return false;
+        }
+        let Ok(start) = self.read_body(index, 0, PROBE_BYTES) else { return true };
+        // A block of zeros has the right checksum in a hole too.
+        start.iter().all(|byte| *byte == 0) && self.read_body(index, 0, length).is_err()
     }
 
     /// The indexes of at most `count` bodies from `from` on, which are purged or imported.

@@ -5,5 +5,6 @@ pub mod bookmark;
 pub mod compare;
 pub mod dead_bodies;
 pub mod install;
+pub mod lost;
 pub mod scrub;
 pub mod state;

@@ -11,11 +11,12 @@
 
 use super::bodies::{fetch_body, missing};
 use super::bookmark::Bookmark;
-use super::dead_bodies;
-use crate::base::blocking::{blocking, io_error};
+use super::{dead_bodies, lost};
+use crate::base::blocking::{blocking, compute, io_error};
 use crate::parts::Parts;
 use crate::storage::entries;
 use crate::storage::machine::Raft;
+use futures_util::TryFutureExt;
 use keelfs_fs::LogIndex;
 use keelfs_log::{Log, ReadAhead, StorageError};
 use keelfs_protocol::{Finding, ScrubStatus};
@@ -32,6 +33,8 @@ const FIRST_AFTER: Duration = Duration::from_secs(300);
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// How often a slow pass notes how far it is.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the node checks whether the files with lost bodies were deleted.
+const LOST_INTERVAL: Duration = Duration::from_millis(500);
 /// The most findings of one pass that are kept in full.
 const FINDINGS_MAX: usize = 32;
 /// The most files that a finding names.
@@ -53,23 +56,52 @@ pub struct ScrubHandle {
     status: Arc<Mutex<ScrubStatus>>,
     /// The damage that reads have met since a pass last ended. A pass may take days to get there.
     met: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
+    /// The number of [`lost`] bodies, and the findings of the first ones.
+    lost: Arc<Mutex<(u64, Vec<Finding>)>>,
     bookmark: Arc<Mutex<Bookmark>>,
     demanded: Arc<Mutex<u64>>,
     demands: mpsc::Sender<Demand>,
 }
 
 impl ScrubHandle {
-    pub fn status(&self) -> ScrubStatus {
+    pub fn status(&self, parts: &Parts) -> ScrubStatus {
         let mut status = self.status.lock().clone();
-        for finding in self.met.lock().values() {
+        let (lost_count, lost) = self.lost.lock().clone();
+        let mut met = self.met.lock();
+        met.retain(|index, _| parts.needs_body(*index));
+        for finding in lost.iter().chain(met.values()) {
             if status.findings.iter().all(|known| known.what != finding.what) {
                 note(&mut status, finding.clone());
             }
         }
+        status.damaged = status.damaged.max(status.mended + lost_count);
         status
     }
 
-    /// Verify one body now, and report its damage until the next pass ends.
+    /// Report the bodies that a recovery has lost, until their files are deleted.
+    async fn report_lost(&self, parts: &Parts) -> io::Result<()> {
+        let Some(note) = lost::load(&parts.log).await else { return Ok(()) };
+        *self.lost.lock() = (note.count, Vec::new());
+        parts.published.watch().wait_for(|applied| applied >= note.within.end()).await.map_err(io_error)?;
+        let (log, state) = (parts.log.clone(), parts.published.root());
+        let mut bodies = blocking(move || Ok(lost::find(&log, &state, note.within))).await?;
+        while !bodies.is_empty() {
+            let begun = Instant::now();
+            let mut findings = Vec::new();
+            for &index in bodies.iter().take(FINDINGS_MAX) {
+                let what = StorageError::NoBody { index: index.0 }.to_string();
+                findings.push(Finding { what, files: files_of(parts, index).await, mended: false });
+            }
+            *self.lost.lock() = (bodies.len() as u64, findings);
+            // Each finding looks at all extents.
+            tokio::time::sleep(LOST_INTERVAL.max(10 * begun.elapsed())).await;
+            compute(|| bodies.retain(|index| parts.needs_body(*index)));
+        }
+        *self.lost.lock() = Default::default();
+        compute(|| lost::save(&parts.log, &[]))
+    }
+
+    /// Verify one body now, and report its damage until the next pass ends, or its files are deleted.
     pub async fn examine(&self, parts: &Parts, index: LogIndex) {
         let is_new = |met: &BTreeMap<_, _>| met.len() < FINDINGS_MAX && !met.contains_key(&index);
         if !is_new(&self.met.lock()) || !parts.needs_body(index) {
@@ -104,10 +136,13 @@ impl ScrubHandle {
 /// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
-    let (status, met, bookmark, demanded) = Default::default();
-    let handle = ScrubHandle { status, met, bookmark, demanded, demands };
+    let (status, met, lost, bookmark, demanded) = Default::default();
+    let handle = ScrubHandle { status, met, lost, bookmark, demanded, demands };
     let (stop, shared) = (parts.stop.clone(), handle.clone());
-    tokio::spawn(stop.run_until_cancelled_owned(async move { run(&raft, &parts, &shared, rate, wanted).await }));
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
+        futures_util::join!(lost, run(&raft, &parts, &shared, rate, wanted))
+    }));
     handle
 }
 

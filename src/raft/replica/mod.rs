@@ -234,7 +234,7 @@ impl Replica {
             purged: metrics.purged.map_or(0, |id| id.index),
             log_bytes: self.parts.log.bytes_on_disk(),
             compared: self.compared.lock().clone(),
-            scrub: self.scrub.status(),
+            scrub: self.scrub.status(&self.parts),
             free_bytes: self.parts.disks.free_space().free,
             storage_full: self.parts.disks.refuses_writes(),
         }

@@ -305,6 +305,12 @@ fn a_disk_that_fills_up_below_write_behind_loses_nothing() {
     crate::cluster::write_behind::run(&setup.cluster, include_str!("full/write-behind.sh"));
 }
 
+#[test]
+fn a_recovery_names_the_files_without_data() {
+    let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
+    crate::cluster::shell::script(&setup.cluster, include_str!("full/recovery.sh"));
+}
+
 /// Holds [S4].
 #[test]
 fn full_disks_give_up_scheduled_snapshots_and_name_the_others() {
