@@ -37,6 +37,8 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(10);
 const LOST_INTERVAL: Duration = Duration::from_millis(500);
 /// The most findings of one pass that are kept in full.
 const FINDINGS_MAX: usize = 32;
+/// Damage in further entries is reported until the next pass, even if its files are deleted.
+const UNREPAIRED_MAX: usize = 10_000;
 /// The most files that a finding names.
 const FILES_MAX: usize = 3;
 /// How long building a snapshot may take.
@@ -56,6 +58,8 @@ pub struct ScrubHandle {
     status: Arc<Mutex<ScrubStatus>>,
     /// The damage that reads have met since a pass last ended. A pass may take days to get there.
     met: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
+    /// The entries that the last pass has left damaged, each with the text of its finding.
+    unrepaired: Arc<Mutex<Vec<(u64, String)>>>,
     /// The number of [`lost`] bodies, and the findings of the first ones.
     lost: Arc<Mutex<(u64, Vec<Finding>)>>,
     bookmark: Arc<Mutex<Bookmark>>,
@@ -65,6 +69,7 @@ pub struct ScrubHandle {
 
 impl ScrubHandle {
     pub fn status(&self, parts: &Parts) -> ScrubStatus {
+        self.forget_unneeded(parts);
         let mut status = self.status.lock().clone();
         let (lost_count, lost) = self.lost.lock().clone();
         let mut met = self.met.lock();
@@ -76,6 +81,15 @@ impl ScrubHandle {
         }
         status.damaged = status.damaged.max(status.mended + lost_count);
         status
+    }
+
+    /// Damage ends with its files, and not only with the next pass.
+    fn forget_unneeded(&self, parts: &Parts) {
+        let mut status = self.status.lock();
+        for (_, what) in self.unrepaired.lock().extract_if(.., |(index, _)| !is_needed(parts, *index)) {
+            status.damaged -= 1;
+            status.findings.retain(|finding| finding.what != what);
+        }
     }
 
     /// Report the bodies that a recovery has lost, until their files are deleted.
@@ -136,8 +150,8 @@ impl ScrubHandle {
 /// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
-    let (status, met, lost, bookmark, demanded) = Default::default();
-    let handle = ScrubHandle { status, met, lost, bookmark, demanded, demands };
+    let (status, met, unrepaired, lost, bookmark, demanded) = Default::default();
+    let handle = ScrubHandle { status, met, unrepaired, lost, bookmark, demanded, demands };
     let (stop, shared) = (parts.stop.clone(), handle.clone());
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
@@ -147,7 +161,7 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
 }
 
 async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
-    let ScrubHandle { status, met, bookmark, .. } = shared;
+    let ScrubHandle { status, met, unrepaired, bookmark, .. } = shared;
     let loaded = Bookmark::load(&parts.log).await;
     *bookmark.lock() = loaded;
     let mut next = Instant::now() + if loaded.next.is_some() { Duration::ZERO } else { FIRST_AFTER };
@@ -156,7 +170,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
             tokio::time::sleep_until(next.into()).await;
             next = Instant::now() + PASS_EVERY;
             let from = *bookmark.lock();
-            Pass { raft, parts, status, bookmark, repair: true, rate: Some(rate) }.run(from).await;
+            Pass { raft, parts, status, unrepaired, bookmark, repair: true, rate: Some(rate) }.run(from).await;
             met.lock().clear();
         };
         // A requested pass replaces the slow one.
@@ -164,7 +178,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
             () = pass_when_due, if rate > 0 => {}
             demand = wanted.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
-                Pass { raft, parts, status, bookmark, repair, rate: None }.run(Bookmark::default()).await;
+                Pass { raft, parts, status, unrepaired, bookmark, repair, rate: None }.run(Bookmark::default()).await;
                 met.lock().clear();
                 status.lock().demand_done = number;
             }
@@ -176,6 +190,7 @@ struct Pass<'s> {
     raft: &'s Raft,
     parts: &'s Parts,
     status: &'s Mutex<ScrubStatus>,
+    unrepaired: &'s Mutex<Vec<(u64, String)>>,
     bookmark: &'s Mutex<Bookmark>,
     repair: bool,
     /// Bytes per second.
@@ -186,6 +201,7 @@ impl Pass<'_> {
     async fn run(&self, from: Bookmark) {
         {
             let mut status = self.status.lock();
+            self.unrepaired.lock().clear();
             let (passes, demand_done) = (status.passes, status.demand_done);
             *status =
                 ScrubStatus { running: true, passes, demand_done, damaged: from.unrepaired, ..ScrubStatus::default() };
@@ -213,12 +229,6 @@ impl Pass<'_> {
         Bookmark { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.bookmark.lock() }
     }
 
-    /// Whether the entry is in the log, or this node needs its body.
-    fn is_needed(&self, index: u64) -> bool {
-        let purged = self.parts.log.state().last_purged.map_or(0, |purged| purged.index + 1);
-        index >= purged || self.parts.needs_body(LogIndex(index))
-    }
-
     /// Get an intact copy from another node: of the entry if it is in the log, otherwise of the body. If no other node
     /// has the entry any more, purge it: then only a body to which a file refers must be intact.
     async fn repair(&self, index: u64, damage: &StorageError) -> bool {
@@ -227,7 +237,7 @@ impl Pass<'_> {
         }
         let _ = fetch_body(self.parts, LogIndex(index)).await;
         self.is_intact(index).await
-            || (self.purge_to(index, damage).await && (!self.is_needed(index) || self.is_intact(index).await))
+            || (self.purge_to(index, damage).await && (!is_needed(self.parts, index) || self.is_intact(index).await))
     }
 
     async fn is_intact(&self, index: u64) -> bool {
@@ -287,7 +297,7 @@ impl Pass<'_> {
                 self.remember(self.bookmark_at(index)).await;
                 remembered = Instant::now();
             }
-            if !self.is_needed(index) {
+            if !is_needed(self.parts, index) {
                 continue;
             }
             let reading = log.clone();
@@ -322,7 +332,7 @@ impl Pass<'_> {
             let (mut found, mut repaired) = (false, false);
             for index in missing {
                 // It may have been reclaimed since the state was read.
-                if self.is_needed(index) {
+                if is_needed(self.parts, index) {
                     let is_repaired = self.found(index, StorageError::NoBody { index }).await;
                     found |= is_repaired.is_some();
                     repaired |= is_repaired == Some(true);
@@ -340,7 +350,7 @@ impl Pass<'_> {
     /// any more.
     async fn found(&self, index: u64, damage: StorageError) -> Option<bool> {
         let repaired = self.repair && self.repair(index, &damage).await;
-        if !repaired && !self.is_needed(index) {
+        if !repaired && !is_needed(self.parts, index) {
             return None;
         }
         // A full node frees dead bodies before its own state knows that they are dead.
@@ -353,6 +363,10 @@ impl Pass<'_> {
             tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
         }
         note(&mut self.status.lock(), Finding { what: damage.to_string(), files, mended: repaired });
+        let mut unrepaired = self.unrepaired.lock();
+        if !repaired && unrepaired.len() < UNREPAIRED_MAX {
+            unrepaired.push((index, damage.to_string()));
+        }
         Some(repaired)
     }
 
@@ -380,6 +394,12 @@ impl Pass<'_> {
             None => tokio::task::yield_now().await,
         }
     }
+}
+
+/// Whether the entry is in the log, or this node needs its body.
+fn is_needed(parts: &Parts, index: u64) -> bool {
+    let purged = parts.log.state().last_purged.map_or(0, |purged| purged.index + 1);
+    index >= purged || parts.needs_body(LogIndex(index))
 }
 
 async fn files_of(parts: &Parts, index: LogIndex) -> Vec<String> {

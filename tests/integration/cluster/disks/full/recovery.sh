@@ -37,6 +37,7 @@ served recovered --data cluster/node-1
 soon says 'not repaired: 1, in /' keelfs status
 no_match healthy said
 exits_with 75 keelfs check
+exits_with 75 keelfs check --repair
 refused 'cannot back up' keelfs backup --to after.tar
 keelfs join --data new --address "$NODE2"
 served new --data new
