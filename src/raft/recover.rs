@@ -49,7 +49,6 @@ pub fn log_end(log: &Log) -> io::Result<Option<LogEnd>> {
 }
 
 /// The data that a new cluster from this log would lack.
-#[derive(Default)]
 pub struct LostData {
     /// Every path of every affected file, also in snapshots, sorted.
     pub paths: Vec<Vec<u8>>,

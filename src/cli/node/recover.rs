@@ -50,7 +50,7 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let log_end = log_end.ok_or_else(|| no_data(Exit::Failed))?;
     let lost = find_lost(unchanged);
     if args.dry_run {
-        return report(&directory, &log_end, &lost, output);
+        return report(&directory, &log_end, lost.as_ref(), output);
     }
     let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
     check_others(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
@@ -69,12 +69,14 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
     let log = Log::open(&directory.log())?;
     let cannot_write = || format!("cannot write to {data}; try again with the same command");
-    lost.record(&log).context(cannot_write)?;
+    if let Some(lost) = &lost {
+        lost.record(&log).context(cannot_write)?;
+    }
     // The id comes first: under the old one, this node could contradict a majority that comes back.
     directory.begin_successor(log_end.last.index)?;
     lead_alone(&log, directory.node, &address, log_end.last).await.context(cannot_write)?;
     let DataDirectory { cluster, node, .. } = &directory;
-    let value = json!({ "data": data.to_string(), "cluster": cluster, "node": node, "damaged_files": files(&lost) });
+    let value = json!({ "data": data.to_string(), "cluster": cluster, "node": node, "damaged_files": lost.as_ref().map(files) });
     output.show(&value, || {
         format!(
             "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `{}`. Then add the other \
@@ -85,11 +87,10 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
 }
 
 /// Names the files without data. Damage does not fail the command: the dry run must still show how recent the log is.
-fn find_lost(log: Log) -> LostData {
-    let lost = LostData::find(&log).unwrap_or_else(|why| {
-        warn(&format!("cannot tell whether all files have their data: {why}; prefer another node"));
-        LostData::default()
-    });
+fn find_lost(log: Log) -> Option<LostData> {
+    let lost = LostData::find(&log)
+        .inspect_err(|why| warn(&format!("cannot tell whether all files have their data: {why}; prefer another node")))
+        .ok()?;
     for path in &lost.paths {
         warn(&format!("data is missing: {}", printable(path)));
     }
@@ -100,7 +101,7 @@ fn find_lost(log: Log) -> LostData {
              fail, and new nodes cannot catch up (docs/recovery.md)",
         );
     }
-    lost
+    Some(lost)
 }
 
 fn files(lost: &LostData) -> Value {
@@ -184,11 +185,11 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
     Ok(())
 }
 
-fn report(directory: &DataDirectory, log_end: &LogEnd, lost: &LostData, output: Output) -> ExitResult {
+fn report(directory: &DataDirectory, log_end: &LogEnd, lost: Option<&LostData>, output: Output) -> ExitResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
         "term": log_end.last.term, "index": log_end.last.index, "changed": changed(log_end),
-        "damaged_files": files(lost),
+        "damaged_files": lost.map(files),
     });
     output.show(&value, || text(directory, log_end))
 }
