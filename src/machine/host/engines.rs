@@ -48,6 +48,10 @@ pub struct Container {
     pub exit_code: i64,
     /// The last start has failed. Podman 4.3 does not tell.
     pub has_error: bool,
+    /// That start may have failed for lack of a volume, or of a container whose namespace it shares.
+    pub may_have_lacked_volume: bool,
+    /// Podman owes it a restart. Podman tries only once, and records no error.
+    pub has_missed_restart: bool,
     /// `false` if the engine does not tell.
     pub is_stopped_by_user: bool,
     pub has_restart_policy: bool,
@@ -115,7 +119,10 @@ impl Engine {
         let owner_of = |setting| text(&settings[setting]).strip_prefix("container:").map(String::from);
         let joined: Vec<_> =
             NAMESPACES.iter().filter_map(|(kind, setting)| Some((*kind, owner_of(setting)?))).collect();
-        let has_error = !text(&state["Error"]).is_empty();
+        let sources: Vec<String> = mounts.clone().map(|mount| text(&mount["Source"])).collect();
+        let error = text(&state["Error"]);
+        let has_error = !error.is_empty();
+        let names_volume = sources.iter().any(|source| source.len() > "/".len() && error.contains(source));
         // Docker never gives up such a crash loop by itself.
         let was_looping = matches!(&*policy, "always" | "unless-stopped") && details["RestartCount"].as_u64() > Some(0);
         let is_stopped_by_user =
@@ -129,6 +136,8 @@ impl Engine {
             pid: state["Pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(0),
             exit_code: state["ExitCode"].as_i64().unwrap_or(0),
             has_error,
+            may_have_lacked_volume: names_volume || (has_error && !joined.is_empty()),
+            has_missed_restart: self == Engine::Podman && is_restart_due(details),
             is_stopped_by_user,
             has_restart_policy: !matches!(&*policy, "" | "no"),
             is_deleted_by_stop,
@@ -140,7 +149,7 @@ impl Engine {
             unit: label("PODMAN_SYSTEMD_UNIT").filter(|_| is_deleted_by_stop),
             started_at: text(&state["StartedAt"]),
             joined,
-            sources: mounts.map(|mount| text(&mount["Source"]).into()).collect(),
+            sources: sources.into_iter().map(PathBuf::from).collect(),
         }
     }
 
@@ -163,6 +172,21 @@ impl Engine {
         command.env_remove("INVOCATION_ID");
         command
     }
+}
+
+/// Whether the policy of an exited Podman container asks for a restart, and its owner has certainly not stopped it.
+fn is_restart_due(details: &Value) -> bool {
+    // `StoppedByUser` is missing if it is false, but also in old releases. Since Podman 5, the signal has a name.
+    let tells_of_stops = details["Config"]["StopSignal"].is_string();
+    let policy = &details["HostConfig"]["RestartPolicy"];
+    let limit = policy["MaximumRetryCount"].as_u64().filter(|limit| *limit > 0);
+    let has_retries = limit.is_none() || details["RestartCount"].as_u64() < limit;
+    let is_wanted = match policy["Name"].as_str() {
+        Some("always" | "unless-stopped") => true,
+        Some("on-failure") => details["State"]["ExitCode"] != 0 && has_retries,
+        _ => false,
+    };
+    is_wanted && tells_of_stops && details["State"]["StoppedByUser"] != true
 }
 
 impl Container {
@@ -243,4 +267,26 @@ pub fn in_parallel<T: Sync, R: Send>(items: &[T], stop: impl Fn(&T) -> R + Sync)
         let stops: Vec<_> = items.iter().map(|item| scope.spawn(|| stop(item))).collect();
         stops.into_iter().map(|stop| stop.join().expect("a stop does not panic")).collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn podman_owes_no_restart_after_a_stop_or_a_completed_job() {
+        let is_owed = |signal: Value, policy: &str, limit: u32, state: Value| {
+            let settings = json!({"RestartPolicy": {"Name": policy, "MaximumRetryCount": limit}});
+            let details =
+                json!({"Config": {"StopSignal": signal}, "HostConfig": settings, "RestartCount": 2, "State": state});
+            Engine::Podman.container(&details).has_missed_restart
+        };
+        assert!(is_owed(json!("SIGTERM"), "always", 0, json!({"ExitCode": 1})));
+        assert!(is_owed(json!("SIGTERM"), "on-failure", 3, json!({"ExitCode": 1})));
+        assert!(!is_owed(json!("SIGTERM"), "on-failure", 2, json!({"ExitCode": 1})));
+        assert!(!is_owed(json!("SIGTERM"), "on-failure", 0, json!({"ExitCode": 0})));
+        assert!(!is_owed(json!("SIGTERM"), "always", 0, json!({"ExitCode": 1, "StoppedByUser": true})));
+        assert!(!is_owed(json!(15), "always", 0, json!({"ExitCode": 1})));
+    }
 }

@@ -92,6 +92,10 @@ pub fn begin_anew(name: &str) -> ExitResult {
     begin("start", &[name])
 }
 
+pub fn has_any_failed() -> bool {
+    order("is-failed", &["*".into()], ANSWER_TIMEOUT).is_ok()
+}
+
 /// Whether the unit is down although the last order was to start it. Only the journal knows that: a unit also counts as
 /// failed after a stop that took too long, and stays inactive if a unit that it requires has failed.
 pub fn is_down_against_orders(unit: &Unit) -> ExitResult<bool> {

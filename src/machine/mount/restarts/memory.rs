@@ -38,6 +38,7 @@ fn parse(bytes: &[u8], boot: &str) -> Records {
     let inherited = |(key, record): (Key, Record)| match (&key, record) {
         // Other supervisors move their containers away from a machine that is down.
         (Key::SwarmService(_) | Key::Volumes(_), _) | (_, Record::Unrelated) if has_booted => None,
+        (Key::Unit(_), Record::GivenUp) if has_booted => None,
         (Key::Container(..), Record::Runs | Record::Awaited) if has_booted => Some((key, Record::BeforeBoot)),
         (_, Record::Runs) => Some((key, Record::Awaited)),
         _ => Some((key, record)),

@@ -1,4 +1,7 @@
 //! What to do about one container or service. Where the facts leave a doubt, the rules report and change nothing.
+//!
+//! A start needs the owner's wish for restarts, and evidence that the subject should run now. For a container, only a
+//! record is such evidence, because the engines keep an error for ever. For a unit, the journal of this boot is too.
 
 use crate::fs::Harm;
 use serde::{Deserialize, Serialize};
@@ -15,14 +18,14 @@ pub enum State {
     Faulty(Fault),
     /// Its supervisor is starting or stopping it.
     Changing,
-    /// Its engine has tried to start it, in vain.
+    /// Its engine has tried to start it, and may have failed for lack of the mount.
     NotStarted,
     /// A unit is down, although the last order was to start it.
     Failed,
     /// It has ended, and not in the way that a stop usually does.
     Crashed,
     Stopped,
-    /// Its supervisor cannot be asked.
+    /// Its supervisor cannot be asked, or only its supervisor knows that it runs.
     Unknown,
 }
 
@@ -63,6 +66,8 @@ pub enum Record {
     Ended,
     /// It has failed while the mount worked.
     Unrelated,
+    /// The starts of keelfs have not helped. No later mount repeats them, because its owner may have replaced it by then.
+    GivenUp,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,13 +97,16 @@ pub enum Action {
 
 /// The action, and the new record.
 pub fn decide(facts: Facts) -> (Action, Option<Record>) {
-    use Record::{Awaited, BeforeBoot, Ended, Runs, Unrelated};
+    use Record::{Awaited, BeforeBoot, Ended, GivenUp, Runs, Unrelated};
     let Facts { state, policy, record, starts, is_settling, .. } = facts;
-    let is_awaited = matches!(record, Some(Awaited | BeforeBoot | Ended));
+    let is_awaited = matches!(record, Some(Awaited | BeforeBoot | Ended | GivenUp));
     let has_policy = policy == Policy::Restart;
-    let start_at_most = |limit| if has_policy && starts < limit { Action::Start } else { Action::Report };
+    let start_at_most = |limit, next| {
+        let may_start = has_policy && starts < limit && record != Some(GivenUp);
+        if may_start { (Action::Start, Some(next)) } else { (Action::Report, Some(GivenUp)) }
+    };
     match state {
-        State::Unknown => (Action::Nothing, record),
+        State::Unknown => (Action::Nothing, record.or(Some(Runs))),
         State::Works if is_awaited && is_settling => (Action::Nothing, Some(Awaited)),
         State::Young if is_awaited => (Action::KeepReport, Some(Awaited)),
         State::Works | State::Young => (Action::Nothing, Some(Runs)),
@@ -106,12 +114,15 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
         State::Changing if is_awaited => (Action::Report, record),
         State::Changing => (Action::Nothing, record),
 
-        State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => (start_at_most(1), Some(Awaited)),
+        State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => start_at_most(1, Awaited),
         State::Failed => (Action::Nothing, Some(Unrelated)),
-        // No boot starts it, or its owner has removed the policy to keep it down.
-        _ if policy == Policy::Never && (record == Some(BeforeBoot) || starts > 0) => (Action::Nothing, None),
-        _ if record == Some(Ended) => (start_at_most(CONTAINER_STARTS_MAX), record),
-        State::NotStarted if has_policy => (start_at_most(CONTAINER_STARTS_MAX), Some(Awaited)),
+        // Its owner must learn that keelfs has ended it.
+        _ if record == Some(Ended) && !has_policy && starts == 0 => (Action::Report, record),
+        // Its owner has never asked to keep it running, or has given up.
+        _ if policy == Policy::Never => (Action::Nothing, None),
+        _ if record == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
+        State::NotStarted if has_policy && record.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
+        State::NotStarted if has_policy => (Action::Report, None),
         State::NotStarted | State::Crashed if is_awaited => (Action::Report, record),
         State::NotStarted | State::Crashed | State::Stopped => (Action::Nothing, None),
     }
@@ -169,8 +180,12 @@ mod tests {
             ("its VPN keeps restarting", tried(3, new(Faulty(Namespace), Restart)), Report, Some(Awaited)),
             ("keelfs has stopped it", of(Ended, Stopped, Restart), Start, Some(Ended)),
             ("keelfs has killed it, no policy", of(Ended, Stopped, Never), Report, Some(Ended)),
-            ("its start has failed", tried(2, new(NotStarted, Restart)), Start, Some(Awaited)),
-            ("its starts keep failing", tried(3, of(Ended, NotStarted, Restart)), Report, Some(Ended)),
+            ("its start has failed", tried(2, of(Awaited, NotStarted, Restart)), Start, Some(Awaited)),
+            ("a boot has failed to start it", of(BeforeBoot, NotStarted, Restart), Start, Some(Awaited)),
+            ("an error of unknown age", settling(new(NotStarted, Restart)), Report, None),
+            ("its starts keep failing", tried(3, of(Ended, NotStarted, Restart)), Report, Some(GivenUp)),
+            ("an earlier mount has given up", of(GivenUp, NotStarted, Restart), Report, Some(GivenUp)),
+            ("its owner has given up", of(Awaited, Crashed, Never), Nothing, None),
             ("its policy was removed", tried(3, of(Ended, NotStarted, Never)), Nothing, None),
             ("its owner has stopped it", settling(of(Awaited, Stopped, Restart)), Nothing, None),
             ("its owner may have stopped it", of(Awaited, Crashed, Restart), Report, Some(Awaited)),
@@ -180,7 +195,7 @@ mod tests {
             ("a boot, exempt", of(BeforeBoot, NotStarted, Exempt), Report, Some(BeforeBoot)),
             ("a boot, no policy", of(BeforeBoot, Crashed, Never), Nothing, None),
             ("a unit has lacked the mount", settling(new(Failed, Restart)), Start, Some(Awaited)),
-            ("a unit has failed again", tried(1, of(Awaited, Failed, Restart)), Report, Some(Awaited)),
+            ("a unit has failed again", tried(1, of(Awaited, Failed, Restart)), Report, Some(GivenUp)),
             ("a unit has failed by itself", of(Runs, Failed, Restart), Nothing, Some(Unrelated)),
             ("a unit had failed before", settling(of(Unrelated, Failed, Restart)), Nothing, Some(Unrelated)),
         ];

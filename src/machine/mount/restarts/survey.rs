@@ -162,14 +162,18 @@ impl Survey<'_> {
 
     fn not_running(&self, container: &Container) -> Option<Subject> {
         let key = key_of(container).filter(|key| matches!(key, Key::Container(..)) && self.is_user(container))?;
-        let has_booted = self.records.get(&key) == Some(&Record::BeforeBoot);
+        let record = self.records.get(&key).copied();
+        let has_booted = record == Some(Record::BeforeBoot);
         let state = match &*container.status {
             // Without cgroup v2, or if it contains a node or a mount, a running container is no workload.
             "running" | "paused" => State::Unknown,
             // A job that repeats.
             "restarting" if container.exit_code == 0 => State::Works,
             "restarting" | "stopping" | "removing" => State::Changing,
-            _ if container.has_error && !container.is_stopped_by_user => State::NotStarted,
+            // The last stop may have been that of keelfs.
+            _ if record == Some(Record::GivenUp) => State::Crashed,
+            _ if record == Some(Record::Awaited) && container.has_missed_restart => State::NotStarted,
+            _ if container.may_have_lacked_volume && !container.is_stopped_by_user => State::NotStarted,
             _ if container.has_error => State::Crashed,
             // Docker applies the restart policies at boot. Podman does not, and forgets who has stopped a container.
             _ if has_booted && container.engine == Engine::Podman => State::Crashed,
@@ -198,6 +202,10 @@ impl Survey<'_> {
                 _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
                 "activating" if unit.repeats_after_success => State::Works,
                 "activating" | "deactivating" => State::Changing,
+                // A unit that it requires has failed, and the owner has given up with `systemctl reset-failed`.
+                "inactive" if self.records.get(&key) == Some(&Record::GivenUp) && !units::has_any_failed() => {
+                    State::Stopped
+                }
                 "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
                 _ => State::Stopped,
             };

@@ -1,12 +1,23 @@
 # shellcheck shell=bash
+seen=(failed broken stopped once retired)
+for name in "${seen[@]}"; do
+    container "$name" /srv/shared/app always
+    echo 0 >"$MOCKS/containers/$name/pid"
+done
+soon grep -r id-of-retired /var/lib/keelfs-containers
+
 keelfs umount /srv/shared
 # The directory stays locked, also after a second unmount.
 keelfs umount /srv/shared
 refused 'not permitted' mkdir /srv/shared/app
-container failed /srv/shared/app unless-stopped 'no such file'
-container broken /srv/shared/missing always 'no such file'
+soon exits_with 1 mount_process
+rm -r "$MOCKS"/containers/*
+container failed /srv/shared/app unless-stopped '/srv/shared/app: no such file'
+container broken /srv/shared/missing always '/srv/shared/missing: no such file'
 container stopped /srv/shared/app always
-container once /srv/shared/app no 'no such file'
+container once /srv/shared/app no '/srv/shared/app: no such file'
+container retired /srv/shared/app always 'the port is in use'
+container unseen /srv/shared/app always '/srv/shared/app: no such file'
 container local /srv/home always 'the port is in use'
 
 # listed NAME STATE JOB RESULT: with the last job that the journal has.
@@ -34,11 +45,10 @@ is 'broken broken broken dependent.service failed failed.service' on_one_line sh
 
 echo ngnix >>/etc/keelfs/containers
 refused 'lists ngnix.service, which systemd cannot load' keelfs doctor
-has_said 'that do not work: 3'
+has_said 'that do not work: 5'
 
-# The warnings end with their causes.
-echo no >"$MOCKS/containers/broken/policy"
-unit failed.service active
-unit dependent.service active
+# Giving up ends every warning: `docker update --restart no`, and `systemctl reset-failed`.
+echo no | tee "$MOCKS"/containers/{broken,retired,unseen}/policy
+sed -i s/State=failed/State=inactive/ "$MOCKS"/units/*
 soon says healthy keelfs status
 docker stop failed
