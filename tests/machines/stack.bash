@@ -130,8 +130,11 @@ kill_mounts_under_stacks() {
 remount_under_stacks() {
     local machine
     for machine in "${stack_hosts[@]}"; do
+        prints 'container once .* no restart policy.* Nothing was changed' "$machine" sh -c 'keelfs remount; true'
+        on "$machine" docker stop once >>installation
         on "$machine" keelfs remount &>>installation
         has_tunnel "$machine" || violation "a remount has left the user of the VPN on $machine without a network"
+        on "$machine" docker start once >>installation
     done
     stores keel2 task
     check_stacks

@@ -133,7 +133,7 @@ pub enum Subcommand {
     /// Give this machine's mount the installed release and the current options; restarts what uses the mount
     #[command(
         after_help = "Stops the containers and services that use the mount of the node or the mounts of /etc/fstab, \
-        mounts again, and starts them again. Changes nothing if another program uses a mount.\n\n\
+        mounts again, and starts them again. Changes nothing if a job or another program uses a mount.\n\n\
         Example:\n  keelfs remount"
     )]
     Remount {

@@ -16,6 +16,13 @@ pub fn lacks_tasks(service: &str) -> ExitResult<bool> {
     }))
 }
 
+/// Whether its tasks are meant to run once.
+pub fn is_job(service: &str) -> ExitResult<bool> {
+    let format = "--format={{json .Spec.Mode}} {{json .Spec.TaskTemplate.RestartPolicy}}";
+    let settings = Engine::Docker.ask(&["service", "inspect", format, service])?;
+    Ok(settings.contains(r#"Job":"#) || settings.contains(r#""Condition":"none""#))
+}
+
 /// Make sure that a stopped task gets a successor. Under the condition `on-failure`, Swarm takes an orderly end for
 /// completion, and only an update of the whole service replaces the task.
 pub fn replace(task: &Container, service: &str) -> ExitResult {

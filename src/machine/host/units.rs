@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
-const PROPERTIES: &str =
-    "--property=Id,LoadState,ActiveState,SubState,Result,ControlGroup,Before,RequiredBy,BoundBy,ConsistsOf";
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,ControlGroup,Before,RequiredBy,BoundBy,\
+                          ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,PartOf,\
+                          TriggeredBy,Requires";
 
 #[derive(Clone, Debug)]
 pub struct Unit {
@@ -17,12 +18,19 @@ pub struct Unit {
     pub state: String,
     /// It has exited without an error, and waits for its next start.
     pub repeats_after_success: bool,
+    /// Nothing shows that its owner wants it started again, and a start could repeat its work.
+    pub is_job: bool,
+    /// It counts as active, although its command has ended.
+    pub has_exited: bool,
+    /// Those that start and stop it, as systemd shows them.
+    pub commands: String,
     /// Empty if the unit has no processes.
     pub cgroup: String,
     /// The units that start after this one.
     pub later: Vec<String>,
     /// The units that systemd stops together with this one.
     pub dependents: Vec<String>,
+    required: Vec<String>,
 }
 
 impl Unit {
@@ -37,11 +45,23 @@ impl Unit {
         // systemctl quotes a name that contains a backslash, as a shell would.
         let unquoted = |word: &str| word.trim_matches('"').replace(r"\\", r"\");
         let list = |name: &str| value(name).split_whitespace().map(unquoted).collect::<Vec<_>>();
+        let is_daemon = if value("Type") == "oneshot" {
+            // Such a unit starts and stops a daemon that runs elsewhere, as with `docker compose up --detach`.
+            value("RemainAfterExit") == "yes" && !value("ExecStop").is_empty()
+        } else {
+            // It runs whenever another unit does, not when a person or a timer asks for it.
+            let owners = ["WantedBy", "RequiredBy", "BindsTo", "PartOf", "TriggeredBy"].map(list).concat();
+            owners.iter().any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket")))
+        };
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
             repeats_after_success: value("SubState") == "auto-restart" && value("Result") == "success",
+            is_job: value("Restart") == "no" && !is_daemon,
+            has_exited: value("SubState") == "exited",
+            commands: text.lines().filter(|line| line.starts_with("Exec")).collect(),
             cgroup: value("ControlGroup").into(),
+            required: list("Requires"),
             later: list("Before"),
             dependents: [list("RequiredBy"), list("BoundBy"), list("ConsistsOf")].concat(),
         })
@@ -82,6 +102,9 @@ pub fn order(verb: &str, names: &[String], limit: Duration) -> ExitResult {
 
 /// The same, but without waiting.
 pub fn begin(verb: &str, names: &[&str]) -> ExitResult {
+    if names.is_empty() {
+        return Ok(());
+    }
     programs::run(Command::new("systemctl").args([verb, "--no-block", "--"]).args(names), ANSWER_TIMEOUT).map(drop)
 }
 
@@ -90,6 +113,11 @@ pub fn begin_anew(name: &str) -> ExitResult {
     // This fails for a unit that systemd has unloaded, and such a unit has no failure to forget.
     let _ = order("reset-failed", &[name.into()], ANSWER_TIMEOUT);
     begin("start", &[name])
+}
+
+/// Whether a start of this unit would repeat a job that it requires, and that has failed.
+pub fn requires_failed_job(unit: &Unit) -> ExitResult<bool> {
+    Ok(show(&unit.required)?.iter().any(|required| required.is_job && required.state == "failed"))
 }
 
 pub fn has_any_failed() -> bool {
@@ -105,4 +133,20 @@ pub fn is_down_against_orders(unit: &Unit) -> ExitResult<bool> {
     let job: Value = serde_json::from_str(&programs::run(&mut command, ANSWER_TIMEOUT)?).unwrap_or_default();
     let is_start = job["JOB_TYPE"] == "start" || job["JOB_TYPE"] == "restart";
     Ok(is_start && (unit.state == "failed" || job["JOB_RESULT"] == "dependency"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_is_a_job_unless_its_owner_wants_it_to_keep_running() {
+        let is_job = |text: &str| Unit::parse(&format!("LoadState=loaded {text}").replace(' ', "\n")).unwrap().is_job;
+        assert!(is_job("Restart=no Type=oneshot RemainAfterExit=yes WantedBy=multi-user.target"));
+        assert!(is_job("Restart=no Type=simple TriggeredBy=import.timer BindsTo=srv.mount"));
+        assert!(!is_job("Restart=no Type=forking WantedBy=multi-user.target"));
+        assert!(!is_job("Restart=no Type=oneshot RemainAfterExit=yes ExecStop=down"));
+        assert!(!is_job("Restart=on-failure Type=oneshot"));
+        assert!(!is_job("Id=srv.mount"));
+    }
 }

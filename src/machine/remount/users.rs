@@ -4,7 +4,8 @@
 //! jobs, as those of sshd and cron do.
 
 use super::mounts::Mounts;
-use crate::machine::console::warn;
+use crate::fuse::proc;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::containers::must_keep_running;
 use crate::machine::host::engines::{self, Container, Engine};
@@ -35,9 +36,12 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         let why = format!("the container {} uses the mount, and is paused: unpause or stop it", paused.name);
         return Err(ExitError::failed(why));
     }
-    // A service may have started such a container, and would stop it.
-    if services.is_empty() {
-        check_restartable(&containers)?;
+    // A service stops its own containers. Only Podman's label says which those are, so the others are checked later.
+    let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
+    let mut unlabeled = services.iter().filter(|service| !containers.iter().any(|container| owns(service, container)));
+    if !unlabeled.any(calls_engine) {
+        let is_ownerless = |container: &&Container| !services.iter().any(|service| owns(service, container));
+        containers.iter().filter(is_ownerless).try_for_each(check_restartable)?;
     }
     users.retain(|user| !services.iter().any(|service| user.is_in(&service.cgroup)));
     users.retain(|user| !containers.iter().any(|container| is_part_of(user, container)));
@@ -56,15 +60,31 @@ fn in_use(users: &[MountUser]) -> ExitError {
     ))
 }
 
-fn check_restartable(containers: &[Container]) -> ExitResult {
-    let Some(container) = containers.iter().find(|container| container.is_deleted_by_stop) else { return Ok(()) };
+fn calls_engine(service: &Unit) -> bool {
+    let names_engine = |text: &str| text.contains("docker") || text.contains("podman");
+    let mut processes = proc::processes().filter_map(MountUser::read).filter(|process| process.is_in(&service.cgroup));
+    names_engine(&service.commands) || processes.any(|process| names_engine(&process.name))
+}
+
+fn check_restartable(container: &Container) -> ExitResult {
+    let why = match &container.swarm_service {
+        // A worker cannot ask, but cannot force a new task either.
+        Some(service) if swarm::is_job(service).unwrap_or(false) => "is a job of Swarm".into(),
+        None if container.is_deleted_by_stop => "a stop would delete it (--rm)".into(),
+        None if container.is_supervised => "only its supervisor may start it".into(),
+        None if !container.has_restart_policy => {
+            format!("has no restart policy (`{}` sets one)", container.command_line("update --restart unless-stopped"))
+        }
+        _ => return Ok(()),
+    };
+    let name = &container.name;
     Err(ExitError::failed(format!(
-        "the container {} uses the mount, and a stop would delete it (--rm): stop it yourself, or wait for its end",
-        container.name
+        "the container {name} uses the mount, and {why}: stop it yourself, or wait for its end"
     )))
 }
 
 /// The running services that are ordered after a mount, and the units that systemd would stop together with them.
+/// Fails while one of them is a job.
 fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     if !manager::has_systemd() {
         return Ok(Vec::new());
@@ -74,7 +94,14 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     providers.extend(mounts.has_node().then(|| NODE_UNIT.into()));
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
     names.retain(|name| name.ends_with(".service") && !is_kept(name));
-    units::running_with_dependents(names)
+    let mut services = units::running_with_dependents(names)?;
+    services.retain(|service| !(service.is_job && service.has_exited));
+    let Some(job) = services.iter().find(|service| service.is_job) else { return Ok(services) };
+    let name = shell_word(job.name.as_ref());
+    Err(ExitError::failed(format!(
+        "{name} needs the mount, and a restart could repeat its work: wait for its end, run `systemctl stop {name}`, or \
+         allow restarts with Restart=on-failure in its unit"
+    )))
 }
 
 fn is_kept(unit: &str) -> bool {
@@ -133,7 +160,7 @@ impl<'a> Stopped<'a> {
             if containers.is_empty() {
                 break;
             }
-            check_restartable(&containers)?;
+            containers.iter().try_for_each(check_restartable)?;
             self.stop_containers(&containers)?;
         }
         may_continue()?;
@@ -159,7 +186,7 @@ impl<'a> Stopped<'a> {
         let mut awaited = Vec::new();
         for service in &self.services {
             self.tell("starting", &service.name);
-            // A job, such as a backup, is activating for as long as it works.
+            // A one-shot unit with Restart=, such as the nightly backup, is activating for as long as it works.
             if service.state == "activating" {
                 failures.extend(units::begin_anew(&service.name).err());
             } else {

@@ -43,7 +43,7 @@ pub enum Fault {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// It is a unit, or has a restart policy.
+    /// It has a restart policy, or is a unit but no job.
     Restart,
     Never,
     /// It has a restart policy, but its owner has told keelfs to leave it alone.
@@ -196,6 +196,7 @@ mod tests {
             ("a boot, no policy", of(BeforeBoot, Crashed, Never), Nothing, None),
             ("a unit has lacked the mount", settling(new(Failed, Restart)), Start, Some(Awaited)),
             ("a unit has failed again", tried(1, of(Awaited, Failed, Restart)), Report, Some(GivenUp)),
+            ("a job has failed", of(Awaited, Failed, Never), Report, Some(GivenUp)),
             ("a unit has failed by itself", of(Runs, Failed, Restart), Nothing, Some(Unrelated)),
             ("a unit had failed before", settling(of(Unrelated, Failed, Restart)), Nothing, Some(Unrelated)),
         ];

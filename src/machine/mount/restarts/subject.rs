@@ -4,7 +4,7 @@ use super::rules::{Action, Fault, Policy, State};
 use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::engines::{Container, Engine};
-use crate::machine::host::units;
+use crate::machine::host::units::{self, Unit};
 use crate::machine::host::workloads::Workload;
 use serde::{Deserialize, Serialize};
 use std::time::SystemTime;
@@ -64,12 +64,14 @@ impl Subject {
     pub fn end(&self, action: Action) -> ExitResult<Ending> {
         let kill = || self.workload.iter().try_for_each(Workload::kill).context(|| "cannot send SIGKILL".into());
         match (&self.key, &self.container) {
-            (Key::Unit(unit), _) if action == Action::Stop => units::begin("try-restart", &[unit])?,
+            (Key::Unit(unit), _) if action == Action::Stop => {
+                restart_unit("try-restart", unit, &units::running_with_dependents(vec![unit.clone()])?)?;
+            }
             (Key::Unit(unit), _) => {
                 // systemd stops the units that are bound to a killed service. The kill matters more than they do.
                 let running = units::running_with_dependents(vec![unit.clone()]);
                 kill()?;
-                units::begin("restart", &Vec::from_iter(running?.iter().map(|unit| &*unit.name)))?;
+                restart_unit("restart", unit, &running?)?;
             }
             (_, Some(container)) if self.policy != Policy::Supervised => return self.end_container(container, action),
             _ => kill()?,
@@ -138,6 +140,20 @@ impl Subject {
             _ => advice,
         }
     }
+}
+
+/// `running` has the unit and its dependents. systemd would pass the restart on to the jobs among them, unless they stop.
+fn restart_unit(verb: &str, name: &str, running: &[Unit]) -> ExitResult {
+    let names = |is_job| Vec::from_iter(running.iter().filter(|unit| unit.is_job == is_job).map(|unit| &*unit.name));
+    let jobs = names(true);
+    if jobs.contains(&name) {
+        return Ok(());
+    }
+    for job in &jobs {
+        tracing::warn!("stopping {job} together with {name}; keelfs does not start a job again");
+    }
+    units::begin("stop", &jobs)?;
+    units::begin(verb, &names(false))
 }
 
 fn policy_of(container: &Container) -> Policy {

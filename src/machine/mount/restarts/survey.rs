@@ -2,7 +2,7 @@
 //! say why the rest does not run. Nothing here sends a request to a live mount.
 
 use super::memory::Records;
-use super::rules::{Fault, Record, State};
+use super::rules::{Fault, Policy, Record, State};
 use super::subject::{Key, Subject};
 use crate::fs::Harm;
 use crate::machine::error::{ExitError, ExitResult};
@@ -197,6 +197,9 @@ impl Survey<'_> {
         names.extend(keys.filter_map(|key| if let Key::Unit(name) = key { Some(name.clone()) } else { None }));
         for unit in units::show(&Vec::from_iter(names))? {
             let key = Key::Unit(unit.name.clone());
+            // If a unit that it requires has failed, a job is inactive and has not begun.
+            let policy = if unit.is_job && unit.state != "inactive" { Policy::Never } else { Policy::Restart };
+            subjects.iter_mut().filter(|subject| subject.key == key).for_each(|subject| subject.policy = policy);
             let may_have_failed = unit.state == "failed" || self.is_settling || self.records.contains_key(&key);
             let state = match &*unit.state {
                 _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
@@ -209,8 +212,10 @@ impl Survey<'_> {
                 "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
                 _ => State::Stopped,
             };
+            let policy =
+                if state == State::Failed && units::requires_failed_job(&unit)? { Policy::Never } else { policy };
             subjects.retain(|subject| subject.key != key);
-            subjects.push(Subject::new(key, state, None, None));
+            subjects.push(Subject { policy, ..Subject::new(key, state, None, None) });
         }
         Ok(())
     }

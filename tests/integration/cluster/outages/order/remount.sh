@@ -7,7 +7,7 @@ container user /srv/shared/app always
 container innocent /srv/home always
 docker start user
 docker start innocent
-unit keelfs.service active 'Before=app.service idle.service docker.service'
+unit keelfs.service active 'Before=app.service idle.service job.service docker.service'
 unit app.service active RequiredBy=proxy.service
 unit proxy.service active
 unit idle.service inactive
@@ -27,6 +27,12 @@ mkdir /srv/shared/other
 mount -t tmpfs tmpfs /srv/shared/other
 refused 'mounted at /srv/shared/other' keelfs remount
 umount /srv/shared/other
+echo no >"$MOCKS/containers/user/policy"
+refused 'docker update --restart unless-stopped user' keelfs remount
+echo always >"$MOCKS/containers/user/policy"
+unit job.service activating Type=oneshot Restart=no
+refused 'systemctl stop job.service' keelfs remount
+unit job.service active Type=oneshot Restart=no SubState=exited
 systemctl stop keelfs
 exits_with 5 keelfs remount
 systemctl restart keelfs

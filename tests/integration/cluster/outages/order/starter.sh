@@ -20,13 +20,15 @@ container retired /srv/shared/app always 'the port is in use'
 container unseen /srv/shared/app always '/srv/shared/app: no such file'
 container local /srv/home always 'the port is in use'
 
-# listed NAME STATE JOB RESULT: with the last job that the journal has.
+# listed NAME STATE JOB RESULT [PROPERTY…]: with the last job that the journal has.
 listed() {
     echo "$1" >>/etc/keelfs/containers
-    unit "$1" "$2"
+    unit "$1" "$2" "${@:5}"
     echo "{\"JOB_TYPE\": \"$3\", \"JOB_RESULT\": \"$4\"}" >"$MOCKS/jobs/$1"
 }
 listed failed.service failed start 'done'
+listed job.service failed start failed Type=oneshot Restart=no
+listed after-job.service inactive start dependency Requires=job.service
 listed dependent.service inactive start dependency
 listed stopped.service failed stop 'done'
 listed finished.service inactive start 'done'
@@ -45,7 +47,7 @@ is 'broken broken broken dependent.service failed failed.service' on_one_line sh
 
 echo ngnix >>/etc/keelfs/containers
 refused 'lists ngnix.service, which systemd cannot load' keelfs doctor
-has_said 'that do not work: 5'
+has_said 'that do not work: 7'
 
 # Giving up ends every warning: `docker update --restart no`, and `systemctl reset-failed`.
 echo no | tee "$MOCKS"/containers/{broken,retired,unseen}/policy
