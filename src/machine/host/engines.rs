@@ -128,6 +128,7 @@ impl Engine {
         let is_stopped_by_user =
             state["StoppedByUser"] == true || (self == Engine::Docker && was_looping && !has_error);
         let is_deleted_by_stop = settings["AutoRemove"] == true;
+        let has_restart_policy = !matches!(&*policy, "" | "no");
         Container {
             engine: self,
             id: text(&details["Id"]),
@@ -139,14 +140,16 @@ impl Engine {
             may_have_lacked_volume: names_volume || (has_error && !joined.is_empty()),
             has_missed_restart: self == Engine::Podman && is_restart_due(details),
             is_stopped_by_user,
-            has_restart_policy: !matches!(&*policy, "" | "no"),
+            has_restart_policy,
             is_deleted_by_stop,
             needs_others: !joined.is_empty() || mounts.clone().any(|mount| mount["Type"] == "volume"),
             is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
             is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
             swarm_service: label(SWARM_LABEL),
             // podman-compose sets this label too, without a unit.
-            unit: label("PODMAN_SYSTEMD_UNIT").filter(|_| is_deleted_by_stop),
+            unit: label("PODMAN_SYSTEMD_UNIT")
+                .filter(|unit| !unit.starts_with("podman-compose@"))
+                .filter(|_| is_deleted_by_stop || has_restart_policy),
             started_at: text(&state["StartedAt"]),
             joined,
             sources: sources.into_iter().map(PathBuf::from).collect(),
@@ -273,6 +276,17 @@ pub fn in_parallel<T: Sync, R: Send>(items: &[T], stop: impl Fn(&T) -> R + Sync)
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn the_pod_of_a_kube_quadlet_belongs_to_its_unit() {
+        let unit_of = |label: &str| {
+            let labels = json!({"Labels": {"PODMAN_SYSTEMD_UNIT": label}});
+            let details = json!({"Config": labels, "HostConfig": {"RestartPolicy": {"Name": "always"}}});
+            Engine::Podman.container(&details).unit
+        };
+        assert_eq!(unit_of("app.service").as_deref(), Some("app.service"));
+        assert_eq!(unit_of("podman-compose@app.service"), None);
+    }
 
     #[test]
     fn podman_owes_no_restart_after_a_stop_or_a_completed_job() {

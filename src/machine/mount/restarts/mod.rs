@@ -103,6 +103,8 @@ struct Restarts<'a> {
     problems: BTreeSet<(Option<Key>, String)>,
     /// When each was ended, as time since the boot, while its processes still exist.
     ended: BTreeMap<Workload, Duration>,
+    /// See [`Survey::owed`].
+    owed: BTreeMap<Key, (String, Instant)>,
     /// The earlier mounts at this path whose process has ended.
     dead: BTreeSet<Device>,
     /// Since when the mount works. `None`: it waits for a majority.
@@ -123,6 +125,7 @@ impl Restarts<'_> {
             starts: BTreeMap::new(),
             problems: BTreeSet::new(),
             ended: BTreeMap::new(),
+            owed: BTreeMap::new(),
             dead: BTreeSet::new(),
             available: None,
             repaired: None,
@@ -162,6 +165,7 @@ impl Restarts<'_> {
             is_settling: self.is_settling(),
             fenced: self.mount.fenced(),
             records: &self.records,
+            owed: &self.owed,
         };
         let (subjects, failure) = survey.subjects();
         let (plan, records) = self.decide(subjects, survey.is_settling);
@@ -171,6 +175,7 @@ impl Restarts<'_> {
         }
         self.records = records;
         self.starts.retain(|key, _| self.records.get(key).is_some_and(|record| *record != Record::Runs));
+        self.owed.retain(|key, _| self.records.get(key) == Some(&Record::Ended));
         self.report(&plan, failure.map(|why| why.message));
         self.end_all(&plan);
         self.start_all(&plan);
@@ -269,6 +274,8 @@ impl Restarts<'_> {
                     self.ended.extend(subject.workload.clone().map(|workload| (workload, begun)));
                     if ending == Ending::Restarted {
                         self.records.insert(subject.key.clone(), Record::Awaited);
+                    } else if let Some(container) = subject.container.as_ref().filter(|own| own.has_restart_policy) {
+                        self.owed.insert(subject.key.clone(), (container.name.clone(), Instant::now()));
                     }
                 }
                 // Something else has ended it.

@@ -117,7 +117,9 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
         State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => start_at_most(1, Awaited),
         State::Failed => (Action::Nothing, Some(Unrelated)),
         // Its owner must learn that keelfs has ended it.
-        _ if record == Some(Ended) && !has_policy && starts == 0 => (Action::Report, record),
+        _ if record == Some(Ended) && !has_policy && (starts == 0 || policy == Policy::Supervised) => {
+            (Action::Report, record)
+        }
         // Its owner has never asked to keep it running, or has given up.
         _ if policy == Policy::Never => (Action::Nothing, None),
         _ if record == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
@@ -180,6 +182,7 @@ mod tests {
             ("its VPN keeps restarting", tried(3, new(Faulty(Namespace), Restart)), Report, Some(Awaited)),
             ("keelfs has stopped it", of(Ended, Stopped, Restart), Start, Some(Ended)),
             ("keelfs has killed it, no policy", of(Ended, Stopped, Never), Report, Some(Ended)),
+            ("it has vanished after the kill", tried(1, of(Ended, Crashed, Supervised)), Report, Some(Ended)),
             ("its start has failed", tried(2, of(Awaited, NotStarted, Restart)), Start, Some(Awaited)),
             ("a boot has failed to start it", of(BeforeBoot, NotStarted, Restart), Start, Some(Awaited)),
             ("an error of unknown age", settling(new(NotStarted, Restart)), Report, None),

@@ -131,7 +131,9 @@ impl Subject {
                 State::Faulty(_) => format!("run `{}`", container.command_line("restart")),
                 _ => format!("run `{}`, or remove it", container.command_line("start")),
             },
-            (Key::Container(Engine::Docker, _), None) => "Docker does not answer: run `systemctl start docker`".into(),
+            (Key::Container(Engine::Docker, _), None) if self.workload.is_some() => {
+                "Docker does not answer: run `systemctl start docker`".into()
+            }
             _ if self.workload.is_some() => "have its supervisor replace it, as with `kubectl delete pod`".into(),
             _ => "start it again, unless it now runs on another machine".into(),
         };

@@ -15,7 +15,7 @@ use crate::machine::mount::dead_mounts::Search;
 use crate::proxy::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// After this time, Docker too counts a start as successful.
 const YOUTH: Duration = Duration::from_secs(10);
@@ -35,6 +35,8 @@ pub struct Survey<'a> {
     pub is_settling: bool,
     pub fenced: BTreeMap<Workload, Harm>,
     pub records: &'a Records,
+    /// The containers that keelfs has ended and not yet started, each with its name and the time.
+    pub owed: &'a BTreeMap<Key, (String, Instant)>,
 }
 
 /// What the engines have answered.
@@ -78,7 +80,12 @@ impl Survey<'_> {
         for (key, record) in self.records {
             if subjects.iter().all(|subject| subject.key != *key) {
                 let state = self.state_of_missing(key, *record, &inventory, failure_of_units.is_none());
-                subjects.extend(state.map(|state| Subject::new(key.clone(), state, None, None)));
+                let Some(state) = state else { continue };
+                let mut subject = Subject::new(key.clone(), state, None, None);
+                if let Some((name, _)) = self.owed.get(key) {
+                    subject.name = format!("the deleted container {name}");
+                }
+                subjects.push(subject);
             }
         }
         (subjects, inventory.failure.or(failure_of_units))
@@ -225,7 +232,13 @@ impl Survey<'_> {
         let is_recent = since_boot().saturating_sub(self.repaired) < SUCCESSOR_TIME;
         match key {
             Key::Unit(_) => (!has_units).then_some(State::Unknown),
-            Key::Container(engine, _) => (!inventory.engines.contains(engine)).then_some(State::Unknown),
+            Key::Container(engine, _) if !inventory.engines.contains(engine) => Some(State::Unknown),
+            // An unknown supervisor may have deleted it because keelfs ended it.
+            Key::Container(..) => {
+                let (name, ended) = self.owed.get(key)?;
+                let has_successor = inventory.containers.iter().any(|container| container.name == *name);
+                (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(State::Crashed)
+            }
             _ if record == Record::Runs => None,
             Key::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(State::Unknown),
             Key::SwarmService(service) => swarm::lacks_tasks(service).unwrap_or(is_recent).then_some(State::Crashed),
