@@ -10,6 +10,7 @@
 
 use super::containers;
 use super::mount_table::{Device, Table};
+use crate::fs::{Ino, SNAPSHOTS_NAME};
 use crate::fuse::cgroup::{self, container_id};
 use crate::fuse::proc;
 use crate::fuse::table::MountInfo;
@@ -272,6 +273,24 @@ pub fn mounts_of(pid: u32) -> Vec<Use> {
         Some(Use { device: mount.device, link, mount_point: Some(mount.path) })
     };
     Table::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
+}
+
+/// The files and directories of this live mount that a process has as volumes. A volume stays with its inode, even if a
+/// restore gives the path to another inode.
+pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
+    let mut table = table_of(pid).0;
+    // In `.snapshots`, the kernel has other numbers than the cluster.
+    table.retain(|mount| {
+        mount.device == device && mount.root.iter().all(|name| name.as_encoded_bytes() != SNAPSHOTS_NAME)
+    });
+    let is_live = |volume: &Use| table.iter().any(|mount| volume.mount_point.as_ref() == Some(&mount.path));
+    let mounts = mounts_of(pid);
+    // The lookup of such a path would be a request.
+    let is_nested = |volume: &Use| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));
+    let of_machine = mounts_of(std::process::id());
+    let volumes = mounts.iter().filter(|mount| is_live(mount) && !is_nested(mount) && !mount.mirrors(&of_machine));
+    let found = volumes.filter_map(|volume| statx(CWD, &volume.link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok());
+    found.filter(|file| (file.stx_dev_major, file.stx_dev_minor) == device).map(|file| Ino(file.stx_ino)).collect()
 }
 
 /// The root, the working directory, the open files and the mappings of a process, on all file systems.

@@ -17,7 +17,6 @@ pub use watched::Findings;
 
 use super::overlap::announced_devices;
 use super::{dead_mounts, points};
-use crate::client::Client;
 use crate::fs::Harm;
 use crate::fuse::Fences;
 use crate::fuse::table::{MountEntry, mounted_at};
@@ -25,7 +24,6 @@ use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::host::{containers, engines, manager, mounts};
 use crate::proxy::{Proxy, since_boot};
-use crate::timing::MAJORITY_TIMEOUT;
 use memory::Records;
 use parking_lot::Mutex;
 use rules::{Action, Facts, Fault, Record, State};
@@ -67,9 +65,8 @@ pub fn spawn(
         tracing::warn!("the option restart has no effect at {}: {why}", path.display());
     }
     if let Some(device) = device.filter(|_| is_root) {
-        let (path, tree) = (path.to_owned(), Client::new(proxy.clone(), MAJORITY_TIMEOUT));
         let (runtime, findings) = (Handle::current(), Arc::downgrade(&findings));
-        let mount = Watched { path, device, restart, tree, runtime, fences, findings };
+        let mount = Watched { path: path.into(), device, restart, proxy: proxy.clone(), runtime, fences, findings };
         std::thread::spawn(move || watch(&mount));
     }
     findings
@@ -156,6 +153,7 @@ impl Restarts<'_> {
             self.repaired.get_or_insert_with(since_boot);
         }
         let devices = self.note_dead_mounts();
+        let deadline = Instant::now() + INTERVAL_MAX;
         let survey = Survey {
             path: &self.mount.path,
             device: self.mount.device,
@@ -164,6 +162,7 @@ impl Restarts<'_> {
             repaired: self.repaired.unwrap_or(Duration::MAX),
             is_settling: self.is_settling(),
             fenced: self.mount.fenced(),
+            is_deleted: &|ino| self.mount.is_deleted(ino, deadline),
             records: &self.records,
             owed: &self.owed,
         };

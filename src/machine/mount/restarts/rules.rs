@@ -37,6 +37,8 @@ pub enum Fault {
     Volume,
     /// It has such a volume although it began after the mount. A restart would meet the same.
     LastingVolume,
+    /// Its volume was deleted or replaced. Only its owner knows when the path has the right files again.
+    DeletedVolume,
     /// It shares a namespace, such as the network, with a container that has been restarted since.
     Namespace,
 }
@@ -133,7 +135,7 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
 fn cure(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
     let action = match (fault, facts.policy) {
         _ if !facts.may_end => Action::Report,
-        (Fault::LastingVolume, _) => Action::Report,
+        (Fault::LastingVolume | Fault::DeletedVolume, _) => Action::Report,
         (Fault::Loss(_), _) => Action::Kill,
         // A supervisor could take an orderly end for a completed job.
         (_, Policy::Supervised) => Action::Kill,
@@ -142,6 +144,7 @@ fn cure(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
         _ => Action::Stop,
     };
     let record = match (fault, facts.policy) {
+        (Fault::DeletedVolume, _) => Some(Record::Runs),
         // After a partition, the successor usually runs on another machine.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
         (_, Policy::Supervised | Policy::Disposable) => facts.record,
@@ -178,6 +181,7 @@ mod tests {
             ("Swarm has failed over", of(Runs, fenced, Supervised), Kill, None),
             ("Swarm has not replaced it", of(Awaited, Crashed, Supervised), Report, Some(Awaited)),
             ("no restart helps", new(Faulty(LastingVolume), Restart), Report, Some(Awaited)),
+            ("a deleted volume", new(Faulty(DeletedVolume), Restart), Report, Some(Runs)),
             ("its VPN has restarted", new(Faulty(Namespace), Restart), Stop, Some(Awaited)),
             ("its VPN keeps restarting", tried(3, new(Faulty(Namespace), Restart)), Report, Some(Awaited)),
             ("keelfs has stopped it", of(Ended, Stopped, Restart), Start, Some(Ended)),

@@ -105,6 +105,7 @@ impl Subject {
         match self.state {
             State::Faulty(Fault::Loss(harm)) => harm.describe(),
             State::Faulty(Fault::Volume | Fault::LastingVolume) => "does not see the live mount",
+            State::Faulty(Fault::DeletedVolume) => "has a volume that was deleted or replaced",
             State::Faulty(Fault::Namespace) => "has lost the network or another namespace that it shares",
             _ => "has not come back",
         }
@@ -139,6 +140,7 @@ impl Subject {
         };
         match self.state {
             State::Faulty(Fault::LastingVolume) => format!("mount the source of its volume again, and {advice}"),
+            State::Faulty(Fault::DeletedVolume) => format!("restore the volume if it is missing, and {advice}"),
             _ => advice,
         }
     }

@@ -4,7 +4,7 @@
 use super::memory::Records;
 use super::rules::{Fault, Policy, Record, State};
 use super::subject::{Key, Subject};
-use crate::fs::Harm;
+use crate::fs::{Harm, Ino};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::engines::{Container, Engine};
 use crate::machine::host::fstab::FstabLine;
@@ -34,6 +34,7 @@ pub struct Survey<'a> {
     pub repaired: Duration,
     pub is_settling: bool,
     pub fenced: BTreeMap<Workload, Harm>,
+    pub is_deleted: &'a dyn Fn(Ino) -> bool,
     pub records: &'a Records,
     /// The containers that keelfs has ended and not yet started, each with its name and the time.
     pub owed: &'a BTreeMap<Key, (String, Instant)>,
@@ -110,6 +111,9 @@ impl Survey<'_> {
             _ if container.is_some_and(|container| !container.runs()) => State::Changing,
             Some(fault) => State::Faulty(fault),
             None if workload.is_paused() => return None,
+            None if workloads::volume_inodes(pid, self.device).into_iter().any(self.is_deleted) => {
+                State::Faulty(Fault::DeletedVolume)
+            }
             None if since_boot() >= began + YOUTH => State::Works,
             // While a container starts, it still has the mounts of the host.
             None if matches!(key, Key::Volumes(_)) && !self.records.contains_key(&key) => return None,

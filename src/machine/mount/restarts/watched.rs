@@ -3,19 +3,20 @@
 use super::rules::{Action, Fault, State};
 use super::subject::Subject;
 use crate::client::Client;
-use crate::fs::{Harm, HitProgram};
+use crate::fs::{Answer, Harm, HitProgram, Ino, Query, Refusal};
 use crate::fuse::Fences;
 use crate::fuse::table::mounted_at;
 use crate::machine::host::fstab::FstabLine;
 use crate::machine::host::mount_table::Device;
 use crate::machine::host::mounts;
 use crate::machine::host::workloads::Workload;
-use crate::proxy::ask;
+use crate::proxy::{Failure, Proxy, ask};
 use crate::timing::MAJORITY_TIMEOUT;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
+use std::time::Instant;
 use tokio::runtime::Handle;
 
 /// What the loop has to tell the cluster.
@@ -32,7 +33,7 @@ pub struct Watched {
     pub device: Device,
     /// The mount option.
     pub restart: bool,
-    pub tree: Client,
+    pub proxy: Proxy,
     pub runtime: Handle,
     pub fences: Fences,
     /// Gone when the mount has ended.
@@ -46,10 +47,25 @@ impl Watched {
     }
 
     pub fn has_majority(&self) -> bool {
-        let tree = self.tree.clone();
+        let tree = Client::new(self.proxy.clone(), MAJORITY_TIMEOUT);
         let answer = async move { tokio::time::timeout(MAJORITY_TIMEOUT, tree.ask(ask::resolve(b"/"))).await };
         // In a task, because the runtime may end meanwhile.
         matches!(self.runtime.block_on(self.runtime.spawn(answer)), Ok(Ok(Ok(_))))
+    }
+
+    /// `false` if the cluster has not answered by the deadline.
+    pub fn is_deleted(&self, ino: Ino, deadline: Instant) -> bool {
+        let proxy = self.proxy.clone();
+        let is_gone = |answer| match answer {
+            Ok(Answer::Attributes(attributes)) => attributes.nlink == 0,
+            other => matches!(other, Err(Failure::Refused(Refusal::NoSuchInode))),
+        };
+        let query = Query::Attributes { ino };
+        // The first query neither recalls a delegation nor keeps a lease alive, but may miss a new directory.
+        let answer = async move {
+            is_gone(proxy.sibling().peek(query.clone(), deadline).await) && is_gone(proxy.query(query, deadline).await)
+        };
+        self.runtime.block_on(self.runtime.spawn(answer)).unwrap_or(false)
     }
 
     pub fn is_mounted_at(&self, path: &Path) -> bool {

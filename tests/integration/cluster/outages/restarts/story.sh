@@ -196,6 +196,18 @@ soon says "container $(id_of late 12)" keelfs status --node "$NODE1"
 has_said 'needs attention'
 still_run fresh late "${innocent[@]}"
 
+# --- status names the user of a deleted volume, which keeps running
+
+mkdir mnt/photos
+keelfs snapshot create old --node "$NODE1"
+container past mnt/.snapshots/old/photos
+container gallery mnt/photos
+keelfs rm --recursive /photos --node "$NODE1"
+mkdir mnt/photos
+soon says "container $(id_of gallery 12) (sleep) has a volume that was deleted" keelfs status --node "$NODE1"
+is 1 grep -c 'was deleted' said
+still_run gallery
+
 # --- without cgroups, the option warns
 
 umount /run/cgroup
