@@ -160,6 +160,14 @@ groups:
         annotations:
           summary: "{{ $value }} containers or services on {{ $labels.job }} have not come back"
 
+      - alert: KeelfsMountDown
+        expr: max by (job, instance) (keelfs_mount_down) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The mount of {{ $labels.instance }} is down"
+
       - alert: KeelfsMountFails
         expr: sum by (job, instance, error) (rate(keelfs_fuse_failures_total[5m])) > 0
         for: 5m

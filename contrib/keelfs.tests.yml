@@ -275,6 +275,19 @@ tests:
           - exp_labels: {severity: critical, job: keelfs}
             exp_annotations: {summary: Mounts of keelfs refuse 2 running programs}
 
+  - name: a node lacks its mount
+    interval: 1m
+    input_series:
+      - series: keelfs_mount_down{job="keelfs", instance="a", reason="nothing is mounted there"}
+        values: 1x5
+    alert_rule_test:
+      - {alertname: KeelfsMountDown, eval_time: 2m}
+      - alertname: KeelfsMountDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: keelfs, instance: a}
+            exp_annotations: {summary: The mount of a is down}
+
   - name: programs are stranded
     interval: 1m
     input_series:

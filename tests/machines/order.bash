@@ -111,6 +111,17 @@ boot_with_broken_node() {
     await_users web
 }
 
+boot_with_broken_mount() {
+    on keel1 sed -i 's|^options = \[|&"metrics=127.0.0.1:7790", "metrics_password=/password", |' /etc/keelfs/keelfs.toml
+    power_off keel1
+    power_on keel1
+    await "status gives the error of the mount" prints 'mount at /srv/shared is down: .*/password' keel1 keelfs status
+    on keel1 sh -c 'umask 077; echo swordfish >/password'
+    on keel1 systemctl restart keelfs
+    await_users keel1
+    await_users web
+}
+
 kill_mount_under_users() {
     on "$1" kill -KILL "$(mount_process "$1")"
     await_users "$1"

@@ -61,7 +61,11 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
         or_dash(hash),
         or_dash(report.storage_full.filter(|full| *full).map(|_| "full")),
         or_dash(report.version.as_ref().filter(|_| with_version)),
-        or_dash(report.mount.as_ref().map(|path| path.display())),
+        if report.mount_failure.is_some() {
+            "missing".into()
+        } else {
+            or_dash(report.mount.as_ref().map(|path| path.display()))
+        },
         or_dash(scrubbed.map(humantime::format_rfc3339_seconds)),
     ]
 }

@@ -4,18 +4,23 @@
 //! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount
 //! again by its path and its cluster ([`Service`]), and starts it again if it has died.
 //!
-//! Problems with the mount do not affect the node: they are logged, and mounting is tried again.
+//! Problems with the mount do not affect the node: they are logged, `keelfs status` shows them, and mounting
+//! is tried again.
 
 use super::guard::hidden_by_mount;
+use super::overlap::is_announced;
 use super::points::{self, Found};
-use crate::fuse::table::is_automounted;
+use crate::fuse::table::{is_automounted, mounted_at};
 use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::process::children::{Daemon, Detached, Service, last_lines};
+use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
+use crate::monitor::metrics::report_own_mount;
+use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::Child;
+use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -39,6 +44,26 @@ enum Served {
         child: Child,
         log_from: u64,
     },
+}
+
+/// What the node last knew of its mount.
+struct LastAttempt {
+    /// Without symlinks, once they are resolved.
+    path: PathBuf,
+    error: Option<String>,
+}
+
+impl LastAttempt {
+    /// Why the mount does not work now. Somebody else may have mounted the directory since the attempt.
+    fn failure(&mut self) -> Option<String> {
+        let mount = mounted_at(&self.path);
+        if mount.as_ref().is_some_and(is_announced) {
+            self.error = None;
+            return None;
+        }
+        let state = if mount.is_some() { "it has not reached the cluster yet" } else { "nothing is mounted there" };
+        Some(self.error.clone().unwrap_or(state.into()))
+    }
 }
 
 /// What to mount, and how.
@@ -118,10 +143,14 @@ impl NodeMount {
     }
 
     async fn remount_until_unmounted(mut self, started: &Notify) {
+        let last = Arc::new(Mutex::new(LastAttempt { path: self.path.clone(), error: None }));
+        let reported = last.clone();
+        report_own_mount(move || reported.lock().failure());
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let since = Instant::now();
-            let ended = self.until_ended(started).await;
+            let ended = self.until_ended(started, &last).await;
+            last.lock().error = ended.as_ref().err().map(|why| why.message.replace("\n    ", ": "));
             let path = self.path.display();
             if since.elapsed() > RETRY_DELAY_MAX {
                 delay = RETRY_DELAY_MIN;
@@ -143,11 +172,12 @@ impl NodeMount {
     }
 
     /// Find the mount or start it, and wait until it ends. Fails if it could not be started, or ended with an error.
-    async fn until_ended(&mut self, started: &Notify) -> ExitResult {
+    async fn until_ended(&mut self, started: &Notify, last: &Mutex<LastAttempt>) -> ExitResult {
         let (what, mount) = (|| "cannot wait for the mount's process".to_string(), self.clone());
         let served = spawn_blocking(move || mount.find_or_start()).await.context(what)?;
         started.notify_one();
         let (path, served) = served?;
+        last.lock().path.clone_from(&path);
         self.path = path;
         let (mut child, log_from) = match served {
             Served::Found(server) => {
@@ -156,9 +186,18 @@ impl NodeMount {
             }
             Served::Started { child, log_from } => (child, log_from),
         };
-        let status = spawn_blocking(move || child.wait()).await.context(what)?.context(what)?;
-        let log = || self.log.as_ref().map(|log| last_lines(log, log_from, LOG_LINES)).unwrap_or_default();
-        if status.success() { Ok(()) } else { Err(ExitError::failed(format!("its process ended ({status}){}", log()))) }
+        let log = self.log.clone();
+        let wait = move || {
+            let status = child.wait().context(what)?;
+            let last_words = match (status.code(), log) {
+                (Some(0), _) => return Ok(()),
+                (_, Some(log)) => last_lines(&log, log_from, LOG_LINES),
+                (Some(_), None) => last_line_in_journal(child.id()).unwrap_or_default(),
+                (None, None) => String::new(),
+            };
+            Err(ExitError::failed(format!("its process ended ({status}){last_words}")))
+        };
+        spawn_blocking(wait).await.context(what)?
     }
 
     /// The mount's path without symlinks, and its process.
@@ -196,6 +235,13 @@ impl NodeMount {
             );
         }
     }
+}
+
+/// As the end of an error message.
+fn last_line_in_journal(pid: u32) -> ExitResult<String> {
+    let journal = |arguments: &[&str]| programs::run(Command::new("journalctl").args(arguments), ANSWER_TIMEOUT);
+    journal(&["--sync"])?;
+    Ok(format!(": {}", journal(&["--boot", "--quiet", "--lines=1", "--output=cat", &format!("_PID={pid}")])?))
 }
 
 /// Log, at the end of the node's process, that the mount stays.

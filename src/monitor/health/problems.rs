@@ -170,9 +170,15 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     None
 }
 
-/// Nodes that are down, cut off, full or behind.
+/// Nodes that are down, cut off, full or behind, or lack their mount.
 pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
-    reports.iter().filter_map(|report| of_node(report, reports, roster)).collect()
+    reports.iter().flat_map(|report| [of_node(report, reports, roster), of_mount(report)]).flatten().collect()
+}
+
+fn of_mount(report: &NodeReport) -> Option<Problem> {
+    let what = format!("its mount at {} is down: {}", report.mount.as_ref()?.display(), report.mount_failure.as_ref()?);
+    let advice = "if this lasts, remove the cause, and run `systemctl restart keelfs` on its machine".into();
+    Some(Problem { severity: Severity::Warning, node: Some(report.id), what, advice })
 }
 
 fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Option<Problem> {

@@ -77,6 +77,8 @@ pub struct NodeReport {
     pub version: Option<String>,
     /// On the node's machine.
     pub mount: Option<PathBuf>,
+    /// Why that mount does not work.
+    pub mount_failure: Option<String>,
     /// Why there is no response.
     pub error: Option<String>,
     /// Of a node without a response: how long ago it has responded to the leader, if it ever has.
@@ -159,6 +161,7 @@ impl NodeReport {
             storage_full: replica.map(|r| r.storage_full),
             version: status.as_ref().map(|status| status.version.clone()),
             mount: status.as_ref().and_then(|status| status.mounts.first()).map(PathBuf::from),
+            mount_failure: None,
             error,
             scrub_ended_seconds: None,
             down_seconds: None,
@@ -188,7 +191,10 @@ impl NodeReport {
             })
         };
         let format = |name| number(name).map(|format| format as u32);
+        let mount_failure =
+            metrics.lines().find_map(|line| line.strip_prefix("keelfs_mount_down{reason=\"")?.strip_suffix("\"} 1"));
         NodeReport {
+            mount_failure: mount_failure.map(String::from),
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),

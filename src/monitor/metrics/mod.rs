@@ -14,6 +14,7 @@
 mod backups;
 mod mount;
 mod node;
+mod own_mount;
 mod process;
 mod snapshots;
 mod text;
@@ -21,6 +22,7 @@ mod upkeep;
 
 pub use mount::mount_metrics;
 pub use node::NodeMetrics;
+pub(crate) use own_mount::report_own_mount;
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;

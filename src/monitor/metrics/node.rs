@@ -1,7 +1,7 @@
 //! The metrics of a node.
 
 use super::text::{Writer, text};
-use super::{backups, process, snapshots, upkeep};
+use super::{backups, own_mount, process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::net::Keys;
 use crate::net::keys::Summary;
@@ -63,6 +63,7 @@ impl NodeMetrics {
             let (cluster, id) = (status.cluster.to_string(), status.node.to_string());
             process::write(writer)?;
             writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &id)])?;
+            own_mount::write(writer)?;
             raft(writer, &status, &node)?;
             members(writer, &node.replica, &gauges)?;
             writer.gauge(

@@ -70,3 +70,9 @@ keelfs remount
 check_restarted 4
 docker stop user
 docker stop innocent
+
+# A node without its mount is not healthy.
+umount /srv/www /srv/by-hand
+keelfs umount /srv/shared
+soon says 'its mount at /srv/shared is down: nothing is mounted there' keelfs status
+has_said 'needs attention'
