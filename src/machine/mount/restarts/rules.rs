@@ -22,6 +22,8 @@ pub enum State {
     NotStarted,
     /// A unit is down, although the last order was to start it.
     Failed,
+    /// The journal may still say the same, but its owner has given up with `systemctl reset-failed`.
+    Reset,
     /// It has ended, and not in the way that a stop usually does.
     Crashed,
     Stopped,
@@ -117,7 +119,7 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
         State::Changing => (Action::Nothing, record),
 
         State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => start_at_most(1, Awaited),
-        State::Failed => (Action::Nothing, Some(Unrelated)),
+        State::Failed | State::Reset => (Action::Nothing, Some(Unrelated)),
         // Its owner must learn that keelfs has ended it.
         _ if record == Some(Ended) && !has_policy && (starts == 0 || policy == Policy::Supervised) => {
             (Action::Report, record)
@@ -205,6 +207,7 @@ mod tests {
             ("a unit has failed again", tried(1, of(Awaited, Failed, Restart)), Report, Some(GivenUp)),
             ("a job has failed", of(Awaited, Failed, Never), Report, Some(GivenUp)),
             ("a unit has failed by itself", of(Runs, Failed, Restart), Nothing, Some(Unrelated)),
+            ("a unit was reset", of(GivenUp, Reset, Restart), Nothing, Some(Unrelated)),
             ("a unit had failed before", settling(of(Unrelated, Failed, Restart)), Nothing, Some(Unrelated)),
         ];
         for (situation, facts, action, record) in table {

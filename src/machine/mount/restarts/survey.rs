@@ -206,20 +206,18 @@ impl Survey<'_> {
         }
         let keys = self.records.keys().chain(subjects.iter().map(|subject| &subject.key));
         names.extend(keys.filter_map(|key| if let Key::Unit(name) = key { Some(name.clone()) } else { None }));
+        let has_any_failed = units::has_any_failed();
         for unit in units::show(&Vec::from_iter(names))? {
             let key = Key::Unit(unit.name.clone());
             // If a unit that it requires has failed, a job is inactive and has not begun.
             let policy = if unit.is_job && unit.state != "inactive" { Policy::Never } else { Policy::Restart };
             subjects.iter_mut().filter(|subject| subject.key == key).for_each(|subject| subject.policy = policy);
-            let may_have_failed = unit.state == "failed" || self.is_settling || self.records.contains_key(&key);
+            let may_have_failed = has_any_failed || self.is_settling || self.records.contains_key(&key);
             let state = match &*unit.state {
                 _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
                 "activating" if unit.repeats_after_success => State::Works,
                 "activating" | "deactivating" => State::Changing,
-                // A unit that it requires has failed, and the owner has given up with `systemctl reset-failed`.
-                "inactive" if self.records.get(&key) == Some(&Record::GivenUp) && !units::has_any_failed() => {
-                    State::Stopped
-                }
+                "inactive" if self.records.get(&key) == Some(&Record::GivenUp) && !has_any_failed => State::Reset,
                 "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
                 _ => State::Stopped,
             };
