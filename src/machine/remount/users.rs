@@ -1,7 +1,7 @@
 //! Stops the services and containers that use the mounts, and starts them again.
 //!
-//! A service is stopped only if its unit says that it needs a mount. The cgroup of any other service may hold logins or
-//! jobs, as those of sshd and cron do.
+//! A service is stopped only if its unit says that it needs a mount, or a container names it. The cgroup of any
+//! other service may hold logins or jobs, as those of sshd and cron do.
 
 use super::mounts::Mounts;
 use crate::fuse::proc;
@@ -83,8 +83,8 @@ fn check_restartable(container: &Container) -> ExitResult {
     )))
 }
 
-/// The running services that are ordered after a mount, and the units that systemd would stop together with them.
-/// Fails while one of them is a job.
+/// The running services that are ordered after a mount or own one of its containers, and the units that systemd would
+/// stop together with them. Fails while one of them is a job.
 fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     if !manager::has_systemd() {
         return Ok(Vec::new());
@@ -93,6 +93,8 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
         mounts.points().iter().map(|point| manager::mount_unit(point)).collect::<ExitResult<Vec<_>>>()?;
     providers.extend(mounts.has_node().then(|| NODE_UNIT.into()));
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
+    // A stop of such a container would make its unit delete it.
+    names.extend(containers(mounts, &mount_users::find(&mounts.entries()))?.into_iter().filter_map(|own| own.unit));
     names.retain(|name| name.ends_with(".service") && !is_kept(name));
     let mut services = units::running_with_dependents(names)?;
     services.retain(|service| !(service.is_job && service.has_exited));
