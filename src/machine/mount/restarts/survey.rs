@@ -235,6 +235,8 @@ impl Survey<'_> {
         match key {
             Key::Unit(_) => (!has_units).then_some(State::Unknown),
             Key::Container(engine, _) if !inventory.engines.contains(engine) => Some(State::Unknown),
+            // It is paused, or has started or ended during this survey.
+            Key::Container(_, id) if inventory.containers.iter().any(|known| known.id == *id) => Some(State::Unknown),
             // An unknown supervisor may have deleted it because keelfs ended it.
             Key::Container(..) => {
                 let (name, ended) = self.owed.get(key)?;
