@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,ControlGroup,Before,RequiredBy,BoundBy,\
-                          ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,PartOf,\
-                          TriggeredBy,Requires";
+                          ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,Job,\
+                          TriggeredBy,Requires,Requisite";
 
 #[derive(Clone, Debug)]
 pub struct Unit {
@@ -31,11 +31,18 @@ pub struct Unit {
     /// The units that systemd stops together with this one.
     pub dependents: Vec<String>,
     required: Vec<String>,
+    /// An order for it waits for other units.
+    is_queued: bool,
 }
 
 impl Unit {
     pub fn runs(&self) -> bool {
         matches!(&*self.state, "active" | "activating" | "reloading")
+    }
+
+    /// A unit that stays active after its command holds a state, or a daemon. That state follows what it requires.
+    pub fn is_unfinished_job(&self) -> bool {
+        self.is_job && !self.has_exited
     }
 
     /// `None`: the unit is not installed.
@@ -50,8 +57,10 @@ impl Unit {
             value("RemainAfterExit") == "yes" && !value("ExecStop").is_empty()
         } else {
             // It runs whenever another unit does, not when a person or a timer asks for it.
-            let owners = ["WantedBy", "RequiredBy", "BindsTo", "PartOf", "TriggeredBy"].map(list).concat();
-            owners.iter().any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket")))
+            let owners = ["WantedBy", "RequiredBy", "TriggeredBy"].map(list).concat();
+            owners
+                .iter()
+                .any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket" | "mount")))
         };
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
@@ -61,7 +70,8 @@ impl Unit {
             has_exited: value("SubState") == "exited",
             commands: text.lines().filter(|line| line.starts_with("Exec")).collect(),
             cgroup: value("ControlGroup").into(),
-            required: list("Requires"),
+            required: ["Requires", "Requisite", "BindsTo"].map(list).concat(),
+            is_queued: !value("Job").is_empty(),
             later: list("Before"),
             dependents: [list("RequiredBy"), list("BoundBy"), list("ConsistsOf")].concat(),
         })
@@ -79,17 +89,35 @@ pub fn show(names: &[String]) -> ExitResult<Vec<Unit>> {
 }
 
 /// Those of these units that run, and the running units that systemd would stop together with them.
-pub fn running_with_dependents(mut names: Vec<String>) -> ExitResult<Vec<Unit>> {
-    let mut running: Vec<Unit> = Vec::new();
+pub fn running_with_dependents(names: Vec<String>) -> ExitResult<Vec<Unit>> {
+    follow(names, |unit| unit.runs().then_some(&unit.dependents))
+}
+
+/// Whether a stop of this job would stop a daemon, or cancel its start.
+pub fn is_needed_by_daemon(job: &Unit) -> ExitResult<bool> {
+    let dependents =
+        follow(job.dependents.clone(), |unit| (unit.runs() || unit.is_queued).then_some(&unit.dependents))?;
+    Ok(dependents.iter().any(|unit| !unit.is_job))
+}
+
+/// Those that have failed, among this unit and all that its start would have to start.
+pub fn failed_with_required(name: &str) -> ExitResult<Vec<Unit>> {
+    let down = follow(vec![name.into()], |unit| (!unit.runs()).then_some(&unit.required))?;
+    Ok(down.into_iter().filter(|unit| unit.state == "failed").collect())
+}
+
+/// These units, and all that `next` leads to. `None` leaves a unit out.
+fn follow(mut names: Vec<String>, next: fn(&Unit) -> Option<&Vec<String>>) -> ExitResult<Vec<Unit>> {
+    let mut found: Vec<Unit> = Vec::new();
     while !names.is_empty() {
         for unit in show(&std::mem::take(&mut names))? {
-            if unit.runs() && running.iter().all(|known| known.name != unit.name) {
-                names.extend_from_slice(&unit.dependents);
-                running.push(unit);
+            if let Some(more) = next(&unit).filter(|_| found.iter().all(|known| known.name != unit.name)) {
+                names.extend_from_slice(more);
+                found.push(unit);
             }
         }
     }
-    Ok(running)
+    Ok(found)
 }
 
 /// Run `systemctl VERB`. All units are one transaction, so their order holds. After the limit, the jobs continue.
@@ -108,16 +136,19 @@ pub fn begin(verb: &str, names: &[&str]) -> ExitResult {
     programs::run(Command::new("systemctl").args([verb, "--no-block", "--"]).args(names), ANSWER_TIMEOUT).map(drop)
 }
 
-/// Start a unit, even if it has reached its start limit, and do not wait.
+/// Start a unit, even if it or a unit that it requires has reached its start limit, and do not wait.
 pub fn begin_anew(name: &str) -> ExitResult {
+    let failed = failed_with_required(name)?.into_iter().map(|unit| unit.name);
     // This fails for a unit that systemd has unloaded, and such a unit has no failure to forget.
-    let _ = order("reset-failed", &[name.into()], ANSWER_TIMEOUT);
+    let _ = order("reset-failed", &Vec::from_iter(failed.chain([name.into()])), ANSWER_TIMEOUT);
     begin("start", &[name])
 }
 
-/// Whether a start of this unit would repeat a job that it requires, and that has failed.
-pub fn requires_failed_job(unit: &Unit) -> ExitResult<bool> {
-    Ok(show(&unit.required)?.iter().any(|required| required.is_job && required.state == "failed"))
+/// End a job as failed. After a mere stop, it could look completed.
+pub fn abort(name: &str) -> ExitResult {
+    // This fails if the job has just ended.
+    let _ = programs::run(Command::new("systemctl").args(["kill", "--signal=KILL", "--", name]), ANSWER_TIMEOUT);
+    begin("stop", &[name])
 }
 
 pub fn has_any_failed() -> bool {
@@ -144,6 +175,8 @@ mod tests {
         let is_job = |text: &str| Unit::parse(&format!("LoadState=loaded {text}").replace(' ', "\n")).unwrap().is_job;
         assert!(is_job("Restart=no Type=oneshot RemainAfterExit=yes WantedBy=multi-user.target"));
         assert!(is_job("Restart=no Type=simple TriggeredBy=import.timer BindsTo=srv.mount"));
+        assert!(is_job("Restart=no Type=simple PartOf=db.service BindsTo=db.service"));
+        assert!(!is_job("Restart=no Type=simple WantedBy=srv-shared.mount"));
         assert!(!is_job("Restart=no Type=forking WantedBy=multi-user.target"));
         assert!(!is_job("Restart=no Type=oneshot RemainAfterExit=yes ExecStop=down"));
         assert!(!is_job("Restart=on-failure Type=oneshot"));

@@ -98,7 +98,9 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     names.retain(|name| name.ends_with(".service") && !is_kept(name));
     let mut services = units::running_with_dependents(names)?;
     services.retain(|service| !(service.is_job && service.has_exited));
-    let Some(job) = services.iter().find(|service| service.is_job) else { return Ok(services) };
+    // A finished job counts only if it stops with another service.
+    let services = units::running_with_dependents(services.into_iter().map(|service| service.name).collect())?;
+    let Some(job) = services.iter().find(|service| service.is_unfinished_job()) else { return Ok(services) };
     let name = shell_word(job.name.as_ref());
     Err(ExitError::failed(format!(
         "{name} needs the mount, and a restart could repeat its work: wait for its end, run `systemctl stop {name}`, or \

@@ -273,6 +273,8 @@ impl Restarts<'_> {
                     self.ended.extend(subject.workload.clone().map(|workload| (workload, begun)));
                     if ending == Ending::Restarted {
                         self.records.insert(subject.key.clone(), Record::Awaited);
+                    } else if let Ending::WithJobs(jobs) = ending {
+                        self.records.extend(jobs.into_iter().map(|job| (Key::Unit(job), Record::GivenUp)));
                     } else if let Some(container) = subject.container.as_ref().filter(|own| own.has_restart_policy) {
                         self.owed.insert(subject.key.clone(), (container.name.clone(), Instant::now()));
                     }

@@ -4,7 +4,7 @@ use super::rules::{Action, Fault, Policy, State};
 use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::engines::{Container, Engine};
-use crate::machine::host::units::{self, Unit};
+use crate::machine::host::units;
 use crate::machine::host::workloads::Workload;
 use serde::{Deserialize, Serialize};
 use std::time::SystemTime;
@@ -32,9 +32,11 @@ pub struct Subject {
 }
 
 /// The result of a stop or a kill.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub enum Ending {
     Ended,
+    /// With the names of the jobs that had to end too.
+    WithJobs(Vec<String>),
     Restarted,
     /// Its owner has stopped it at the same time.
     ByOwner,
@@ -64,15 +66,15 @@ impl Subject {
     pub fn end(&self, action: Action) -> ExitResult<Ending> {
         let kill = || self.workload.iter().try_for_each(Workload::kill).context(|| "cannot send SIGKILL".into());
         match (&self.key, &self.container) {
-            (Key::Unit(unit), _) if action == Action::Stop => {
-                restart_unit("try-restart", unit, &units::running_with_dependents(vec![unit.clone()])?)?;
-            }
-            (Key::Unit(unit), _) => {
+            (Key::Unit(unit), _) if self.policy == Policy::Restart => {
                 // systemd stops the units that are bound to a killed service. The kill matters more than they do.
-                let running = units::running_with_dependents(vec![unit.clone()]);
-                kill()?;
-                restart_unit("restart", unit, &running?)?;
+                let units = abort_dependent_jobs(unit);
+                let verb = if action == Action::Stop { "try-restart" } else { kill().map(|()| "restart")? };
+                let (jobs, others) = units?;
+                units::begin(verb, &Vec::from_iter(others.iter().map(String::as_str)))?;
+                return Ok(Ending::WithJobs(jobs));
             }
+            (Key::Unit(_), _) => kill()?,
             (_, Some(container)) if self.policy != Policy::Supervised => return self.end_container(container, action),
             _ => kill()?,
         }
@@ -146,18 +148,19 @@ impl Subject {
     }
 }
 
-/// `running` has the unit and its dependents. systemd would pass the restart on to the jobs among them, unless they stop.
-fn restart_unit(verb: &str, name: &str, running: &[Unit]) -> ExitResult {
-    let names = |is_job| Vec::from_iter(running.iter().filter(|unit| unit.is_job == is_job).map(|unit| &*unit.name));
-    let jobs = names(true);
-    if jobs.contains(&name) {
-        return Ok(());
+/// systemd would pass a restart of this unit on to them. Returns their names, and those of the units to restart.
+fn abort_dependent_jobs(name: &str) -> ExitResult<(Vec<String>, Vec<String>)> {
+    let (mut jobs, mut others) = (Vec::new(), Vec::new());
+    for unit in units::running_with_dependents(vec![name.into()])? {
+        if unit.is_unfinished_job() && !units::is_needed_by_daemon(&unit)? {
+            tracing::warn!("killing the job {}, because the restart of {name} would repeat it", unit.name);
+            units::abort(&unit.name)?;
+            jobs.push(unit.name);
+        } else {
+            others.push(unit.name);
+        }
     }
-    for job in &jobs {
-        tracing::warn!("stopping {job} together with {name}; keelfs does not start a job again");
-    }
-    units::begin("stop", &jobs)?;
-    units::begin(verb, &names(false))
+    Ok((jobs, others))
 }
 
 fn policy_of(container: &Container) -> Policy {

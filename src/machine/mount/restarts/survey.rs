@@ -210,19 +210,23 @@ impl Survey<'_> {
         for unit in units::show(&Vec::from_iter(names))? {
             let key = Key::Unit(unit.name.clone());
             // If a unit that it requires has failed, a job is inactive and has not begun.
-            let policy = if unit.is_job && unit.state != "inactive" { Policy::Never } else { Policy::Restart };
+            let policy =
+                if unit.is_unfinished_job() && unit.state != "inactive" { Policy::Never } else { Policy::Restart };
             subjects.iter_mut().filter(|subject| subject.key == key).for_each(|subject| subject.policy = policy);
             let may_have_failed = has_any_failed || self.is_settling || self.records.contains_key(&key);
+            let is_given_up = self.records.get(&key) == Some(&Record::GivenUp);
+            let failed = || units::failed_with_required(&unit.name);
             let state = match &*unit.state {
                 _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
                 "activating" if unit.repeats_after_success => State::Works,
                 "activating" | "deactivating" => State::Changing,
-                "inactive" if self.records.get(&key) == Some(&Record::GivenUp) && !has_any_failed => State::Reset,
+                "failed" if is_given_up => State::Failed,
+                "inactive" if is_given_up && failed()?.is_empty() => State::Reset,
                 "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
                 _ => State::Stopped,
             };
-            let policy =
-                if state == State::Failed && units::requires_failed_job(&unit)? { Policy::Never } else { policy };
+            let repeats_job = state == State::Failed && unit.is_job && failed()?.iter().any(|other| other.is_job);
+            let policy = if repeats_job { Policy::Never } else { policy };
             subjects.retain(|subject| subject.key != key);
             subjects.push(Subject { policy, ..Subject::new(key, state, None, None) });
         }

@@ -9,7 +9,7 @@ docker start user
 docker start innocent
 unit keelfs.service active 'Before=app.service idle.service job.service docker.service'
 unit app.service active RequiredBy=proxy.service
-unit proxy.service active
+unit proxy.service active Type=oneshot Restart=no SubState=exited
 unit idle.service inactive
 : >"$MOCKS/orders"
 old=$(mount_process)

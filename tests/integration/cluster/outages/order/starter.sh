@@ -28,8 +28,8 @@ listed() {
 }
 listed failed.service failed start 'done'
 listed job.service failed start failed Type=oneshot Restart=no
-listed after-job.service inactive start dependency Requires=job.service
-listed dependent.service inactive start dependency
+listed after-job.service inactive start dependency Requires=job.service Type=oneshot Restart=no
+listed dependent.service inactive start dependency Requires=job.service
 listed stopped.service failed stop 'done'
 listed finished.service inactive start 'done'
 
@@ -51,6 +51,6 @@ has_said 'that do not work: 7'
 
 # Giving up ends every warning: `docker update --restart no`, and `systemctl reset-failed`.
 echo no | tee "$MOCKS"/containers/{broken,retired,unseen}/policy
-sed -i s/State=failed/State=inactive/ "$MOCKS"/units/*
+sed -i s/State=failed/State=inactive/ "$MOCKS"/units/{failed,job}.service
 soon says healthy keelfs status
 docker stop failed
