@@ -26,7 +26,7 @@ use crate::machine::host::{containers, engines, manager, mounts};
 use crate::proxy::{Proxy, since_boot};
 use memory::Records;
 use parking_lot::Mutex;
-use rules::{Action, Facts, Fault, Record, State};
+use rules::{Action, Facts, Fault, Policy, Record, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -96,6 +96,8 @@ struct Restarts<'a> {
     saved: Records,
     /// See [`Facts::starts`].
     starts: BTreeMap<Key, u32>,
+    /// See [`Facts::had_policy`].
+    with_policy: BTreeSet<Key>,
     /// With the key of a subject that is restarting.
     problems: BTreeSet<(Option<Key>, String)>,
     /// When each was ended, as time since the boot, while its processes still exist.
@@ -120,6 +122,7 @@ impl Restarts<'_> {
             saved: records.clone(),
             records,
             starts: BTreeMap::new(),
+            with_policy: BTreeSet::new(),
             problems: BTreeSet::new(),
             ended: BTreeMap::new(),
             owed: BTreeMap::new(),
@@ -173,6 +176,8 @@ impl Restarts<'_> {
             return;
         }
         self.records = records;
+        let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
+        self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
         self.starts.retain(|key, _| self.records.get(key).is_some_and(|record| *record != Record::Runs));
         self.owed.retain(|key, _| self.records.get(key) == Some(&Record::Ended));
         self.report(&plan, failure.map(|why| why.message));
@@ -207,6 +212,7 @@ impl Restarts<'_> {
             let (action, record) = rules::decide(Facts {
                 state: subject.state,
                 policy: subject.policy,
+                had_policy: self.with_policy.contains(&subject.key),
                 record: self.records.get(&subject.key).copied(),
                 may_end: subject.may_end && self.mount.restart && self.repaired.is_some(),
                 starts: self.starts.get(&subject.key).copied().unwrap_or(0),

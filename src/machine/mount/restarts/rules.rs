@@ -78,6 +78,8 @@ pub enum Record {
 pub struct Facts {
     pub state: State,
     pub policy: Policy,
+    /// It had a restart policy at the last check.
+    pub had_policy: bool,
     pub record: Option<Record>,
     /// False with `norestart`, and for a container that is paused or exempt.
     pub may_end: bool,
@@ -120,12 +122,11 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
 
         State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => start_at_most(1, Awaited),
         State::Failed | State::Reset => (Action::Nothing, Some(Unrelated)),
-        // Its owner must learn that keelfs has ended it.
-        _ if record == Some(Ended) && !has_policy && (starts == 0 || policy == Policy::Supervised) => {
-            (Action::Report, record)
+        // Its owner has removed the policy to keep it down, or no boot starts it.
+        _ if policy == Policy::Never && (facts.had_policy || matches!(record, Some(GivenUp | BeforeBoot))) => {
+            (Action::Nothing, None)
         }
-        // Its owner has never asked to keep it running, or has given up.
-        _ if policy == Policy::Never => (Action::Nothing, None),
+        _ if record == Some(Ended) && !has_policy => (Action::Report, record),
         _ if record == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
         State::NotStarted if has_policy && record.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
         State::NotStarted if has_policy => (Action::Report, None),
@@ -162,10 +163,19 @@ mod tests {
 
     #[test]
     fn each_situation_has_its_action() {
-        let new = |state, policy| Facts { state, policy, record: None, may_end: true, starts: 0, is_settling: false };
+        let new = |state, policy| Facts {
+            state,
+            policy,
+            had_policy: false,
+            record: None,
+            may_end: true,
+            starts: 0,
+            is_settling: false,
+        };
         let of = |record, state, policy| Facts { record: Some(record), ..new(state, policy) };
         let settling = |facts| Facts { is_settling: true, ..facts };
         let tried = |starts, facts| Facts { starts, ..facts };
+        let updated = |facts| Facts { had_policy: true, ..facts };
         let fenced = Faulty(Loss(Harm::LostLock));
         let table = [
             ("a new user", new(Young, Never), Nothing, Some(Runs)),
@@ -194,8 +204,9 @@ mod tests {
             ("an error of unknown age", settling(new(NotStarted, Restart)), Report, None),
             ("its starts keep failing", tried(3, of(Ended, NotStarted, Restart)), Report, Some(GivenUp)),
             ("an earlier mount has given up", of(GivenUp, NotStarted, Restart), Report, Some(GivenUp)),
-            ("its owner has given up", of(Awaited, Crashed, Never), Nothing, None),
-            ("its policy was removed", tried(3, of(Ended, NotStarted, Never)), Nothing, None),
+            ("its owner has given up", updated(of(Awaited, Crashed, Never)), Nothing, None),
+            ("it has failed with the mount, no policy", of(Awaited, Crashed, Never), Report, Some(Awaited)),
+            ("its policy was removed", updated(of(Ended, NotStarted, Never)), Nothing, None),
             ("its owner has stopped it", settling(of(Awaited, Stopped, Restart)), Nothing, None),
             ("its owner may have stopped it", of(Awaited, Crashed, Restart), Report, Some(Awaited)),
             ("it has crashed by itself", of(Runs, Crashed, Restart), Nothing, None),

@@ -47,9 +47,10 @@ is 'broken broken broken dependent.service failed failed.service' on_one_line sh
 
 echo ngnix >>/etc/keelfs/containers
 refused 'lists ngnix.service, which systemd cannot load' keelfs doctor
-has_said 'that do not work: 7'
+has_said 'that do not work: 8'
 
-# Giving up ends every warning: `docker update --restart no`, and `systemctl reset-failed`.
+# Giving up ends every warning: `docker rm`, `docker update --restart no`, and `systemctl reset-failed NAME`.
+rm -r "$MOCKS/containers/once"
 echo no | tee "$MOCKS"/containers/{broken,retired,unseen}/policy
 sed -i s/State=failed/State=inactive/ "$MOCKS"/units/{failed,job}.service
 soon says healthy keelfs status
