@@ -123,6 +123,7 @@ impl Engine {
         let error = text(&state["Error"]);
         let has_error = !error.is_empty();
         let names_volume = sources.iter().any(|source| source.len() > "/".len() && error.contains(source));
+        let names_provider = joined.iter().any(|(_, owner)| error.contains(owner) || error.contains("namespace"));
         // Docker never gives up such a crash loop by itself.
         let was_looping = matches!(&*policy, "always" | "unless-stopped") && details["RestartCount"].as_u64() > Some(0);
         let is_stopped_by_user =
@@ -137,7 +138,7 @@ impl Engine {
             pid: state["Pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(0),
             exit_code: state["ExitCode"].as_i64().unwrap_or(0),
             has_error,
-            may_have_lacked_volume: names_volume || (has_error && !joined.is_empty()),
+            may_have_lacked_volume: names_volume || names_provider,
             has_missed_restart: self == Engine::Podman && is_restart_due(details),
             is_stopped_by_user,
             has_restart_policy,
@@ -286,6 +287,17 @@ mod tests {
         };
         assert_eq!(unit_of("app.service").as_deref(), Some("app.service"));
         assert_eq!(unit_of("podman-compose@app.service"), None);
+    }
+
+    #[test]
+    fn a_sidecar_can_fail_by_its_own_fault() {
+        let is_ours = |error: &str| {
+            let details = json!({"State": {"Error": error}, "HostConfig": {"NetworkMode": "container:0123"}});
+            Engine::Docker.container(&details).may_have_lacked_volume
+        };
+        assert!(is_ours("cannot join network of a non running container: 0123"));
+        assert!(is_ours("cannot join network namespace of a non running container: container vpn is exited"));
+        assert!(!is_ours("executable file not found in $PATH"));
     }
 
     #[test]
