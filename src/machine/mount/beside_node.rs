@@ -159,6 +159,7 @@ impl NodeMount {
                 // A mount whose process was killed stays in the kernel's mount table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
+                    last.lock().error = Some("it was unmounted".into());
                     return;
                 }
                 Ok(()) => tracing::warn!("the process of the mount at {path} was killed: mounting again"),

@@ -177,7 +177,9 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
 
 fn of_mount(report: &NodeReport) -> Option<Problem> {
     let what = format!("its mount at {} is down: {}", report.mount.as_ref()?.display(), report.mount_failure.as_ref()?);
-    let advice = "if this lasts, remove the cause, and run `systemctl restart keelfs` on its machine".into();
+    let advice = "to mount again, restart the node, as with `systemctl restart keelfs`. If it needs no mount, first \
+                  remove its setting `mount`, or --mount"
+        .into();
     Some(Problem { severity: Severity::Warning, node: Some(report.id), what, advice })
 }
 

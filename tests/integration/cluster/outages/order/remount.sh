@@ -74,5 +74,5 @@ docker stop innocent
 # A node without its mount is not healthy.
 umount /srv/www /srv/by-hand
 keelfs umount /srv/shared
-soon says 'its mount at /srv/shared is down: nothing is mounted there' keelfs status
+soon says 'its mount at /srv/shared is down: it was unmounted; to mount again' keelfs status
 has_said 'needs attention'
