@@ -11,7 +11,7 @@ xargs --delimiter '\n' umount --no-canonicalize --internal-only --lazy <others |
 ip link set lo up
 mount -t tmpfs tmpfs /run
 mount -t tmpfs tmpfs /var/lib
-mkdir /run/{cgroup,upper,work,machine}
+mkdir /run/{cgroup,upper,work,machine,units}
 mount -t cgroup2 cgroup2 /run/cgroup
 mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work /etc
 mkdir -p /etc/keelfs /run/systemd/system
@@ -23,11 +23,22 @@ cat >bin/systemctl <<'END'
 #!/bin/bash
 case $* in
     *dockerd.service | *SystemState) ;;
-    show*) printf 'Id=%s\nLoadState=loaded\nActiveState=active\n\n' "${@:4}" ;;
+    show*)
+        for name in "${@:4}"; do
+            printf '%s\n' "Id=$name" LoadState=loaded ActiveState=active
+            cat "/run/units/$name" 2>/dev/null
+            echo
+        done
+        ;;
+    kill*) echo ActiveState=failed >>"/run/units/$4" ;;
     *) echo "$*" >>/run/machine/orders ;;
 esac
 END
 chmod +x bin/systemctl
+echo 'RequiredBy=finished needed import' >/run/units/writer.service
+printf '%s\n' Type=oneshot Restart=no | tee /run/units/{finished,needed,import}
+echo SubState=exited >>/run/units/finished
+echo RequiredBy=daemon >>/run/units/needed
 
 data=$PWD/data
 mount -t tmpfs --make-shared tmpfs /run/machine
@@ -168,7 +179,9 @@ kill -CONT "$node"
 for name in early web second writer mapper; do
     soon has_ended "$name"
 done
-soon grep -x 'restart --no-block -- writer.service' orders
+soon grep -x 'restart --no-block -- writer.service finished needed daemon' orders
+soon says 'service import has not come back' keelfs status --node "$NODE1"
+echo ActiveState=inactive >>/run/units/import
 soon is 5 grep -c 'killed .* for a restart' mnt.log
 grep "killed container $(id_of web 12) (sleep)" mnt.log
 still_run "${innocent[@]}"
