@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,ControlGroup,Before,RequiredBy,BoundBy,\
                           ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,Job,\
-                          TriggeredBy,Requires,Requisite";
+                          TriggeredBy,Requires,Requisite,UnitFileState";
 
 #[derive(Clone, Debug)]
 pub struct Unit {
@@ -58,9 +58,8 @@ impl Unit {
         } else {
             // It runs whenever another unit does, not when a person or a timer asks for it.
             let owners = ["WantedBy", "RequiredBy", "TriggeredBy"].map(list).concat();
-            owners
-                .iter()
-                .any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket" | "mount")))
+            value("UnitFileState").starts_with("enabled")
+                || owners.iter().any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket")))
         };
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
@@ -176,7 +175,7 @@ mod tests {
         assert!(is_job("Restart=no Type=oneshot RemainAfterExit=yes WantedBy=multi-user.target"));
         assert!(is_job("Restart=no Type=simple TriggeredBy=import.timer BindsTo=srv.mount"));
         assert!(is_job("Restart=no Type=simple PartOf=db.service BindsTo=db.service"));
-        assert!(!is_job("Restart=no Type=simple WantedBy=srv-shared.mount"));
+        assert!(!is_job("Restart=no Type=simple UnitFileState=enabled"));
         assert!(!is_job("Restart=no Type=forking WantedBy=multi-user.target"));
         assert!(!is_job("Restart=no Type=oneshot RemainAfterExit=yes ExecStop=down"));
         assert!(!is_job("Restart=on-failure Type=oneshot"));
