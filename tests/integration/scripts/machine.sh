@@ -67,7 +67,7 @@ follow_the_advice() {
 
 mkdir -p "$HOME/bin" "$HOME/target/release"
 for program in bash cat chmod cp dirname env flock grep id ln ls mkdir mknod mktemp mount nproc readlink renice rm sed setpriv sh sleep \
-    sort tac tee touch tr uname wc basename realpath stat; do
+    sort tac tee touch tr uname wc basename realpath stat nice; do
     ln -s "$(command -v $program)" "$HOME/bin/"
 done
 export PATH=$HOME/bin CARGO_TARGET_DIR=$HOME/target
