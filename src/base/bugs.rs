@@ -91,10 +91,12 @@ pub enum Bug {
     LockedFileExpires,
     /// A node that is too full to catch up keeps the data of files that were deleted in the meantime.
     FullNodeKeepsDeadBodies,
+    /// In a folder of the form `unchanged`, a change does not renew the deadline.
+    ChangedFileExpires,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 41] = [
+    pub const ALL: [Bug; 42] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -136,6 +138,7 @@ impl Bug {
         Bug::ExpiryFollowsDirectory,
         Bug::LockedFileExpires,
         Bug::FullNodeKeepsDeadBodies,
+        Bug::ChangedFileExpires,
     ];
 }
 

@@ -118,6 +118,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::HorizonAtMatchedIndex | Bug::HorizonSkipsSilentNode | Bug::InstallWithoutBodies => &["have no safe copy "],
         Bug::FreedBodyCalledDead => &["bodies: data node "],
         Bug::ExpiryFollowsDirectory => &["has left its folder", "temporary files: a file has vanished after "],
+        Bug::ChangedFileExpires => &["temporary files: a file has vanished soon after "],
         Bug::LockedFileExpires => &["temporary files: a file has vanished while "],
         Bug::TornTransaction => &["half a transaction "],
         Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {

@@ -1,12 +1,13 @@
 //! A program that creates files in a folder for temporary files. It moves some of them out just before their deadline,
-//! locks one, and leaves the others. Only those may vanish, and they must.
+//! locks or changes one, and leaves the others. Only those may vanish, and they must.
 
 use crate::borrowers::{ensure, find, make, name, soon};
 use crate::history::History;
 use crate::os::{self, Rng};
 use bytes::Bytes;
 use keelfs::fs::{
-    Attributes, Command, Credentials, Ino, Location, LockMode, LockOwner, LockRange, NewNode, Refusal, RenameMode,
+    AttributeChanges, Attributes, Command, Credentials, Ino, Location, LockMode, LockOwner, LockRange, NewNode,
+    Refusal, RenameMode, Reply, TimeChange,
 };
 use keelfs::proxy::{Failure, Proxy, ask};
 use std::time::Duration;
@@ -40,7 +41,15 @@ impl Temporaries<'_> {
         let own = ensure(self.reader, Ino::ROOT, "temporaries".into(), NewNode::Directory).await?;
         let outside = ensure(self.reader, own, rng.any().to_string(), NewNode::Directory).await?;
         let folder = ensure(self.reader, outside, "folder".into(), NewNode::Directory).await?;
-        self.submit(Command::SetInsideTtl { ino: folder, ttl_ns: TTL.as_nanos() as u64 }).await?;
+        let (ttl_ns, is_renewed) = (TTL.as_nanos() as u64, rng.chance(50));
+        let set_default = match is_renewed {
+            true => Command::SetUnchangedTtl { ino: folder, ttl_ns },
+            false => Command::SetInsideTtl { ino: folder, ttl_ns },
+        };
+        self.submit(set_default).await?;
+        if is_renewed && rng.chance(50) {
+            return self.keep_changing(&self.make(folder, "busy".into(), NewNode::File).await?).await;
+        }
         let deadline = Instant::now() + TTL;
         let directory = self.make(folder, "directory".into(), NewNode::Directory).await?;
         let mut files = Vec::new();
@@ -79,6 +88,33 @@ impl Temporaries<'_> {
                 self.violation("after its directory was moved out");
             }
         }
+        Ok(())
+    }
+
+    /// The changes come fast enough to be queued.
+    async fn keep_changing(&self, file: &Made) -> Result<(), Failure> {
+        let changes = AttributeChanges { mtime: Some(TimeChange::Now), ..AttributeChanges::default() };
+        let end = Instant::now() + 2 * TTL;
+        let mut last_change: Option<u64> = None;
+        while Instant::now() < end {
+            let began = os::now_ms();
+            let touch = Command::SetAttributes { ino: file.ino, changes };
+            let touched = self.writer.submit(Credentials::default(), touch, Bytes::new(), soon()).await;
+            let is_named = match touched {
+                Err(Failure::Refused(Refusal::NoSuchInode)) => false,
+                touched => matches!(touched?, Reply::Attributes(file) if file.nlink > 0),
+            };
+            if !is_named {
+                if last_change.is_some_and(|last| Duration::from_millis(os::now_ms() - last) < TTL / 2) {
+                    self.violation("soon after a change");
+                }
+                return Ok(());
+            }
+            last_change = Some(began);
+            sleep(Duration::from_millis(25)).await;
+        }
+        self.writer.sync(soon()).await?;
+        self.history.with(|records| records.temporary.push(file.ino));
         Ok(())
     }
 

@@ -121,7 +121,11 @@ impl State {
     }
 
     pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
-        self.dispatch(entry, command).inspect(|reply| self.record_success(command, reply))
+        let renewable = self.renewable_by(command);
+        let reply = self.dispatch(entry, command)?;
+        renewable.into_iter().for_each(|ino| self.renew_if_changed(entry, ino));
+        self.record_success(command, &reply);
+        Ok(reply)
     }
 
     fn dispatch(&mut self, entry: &Entry, command: &Command) -> Outcome {
@@ -180,6 +184,7 @@ impl State {
                 self.set_default_ttl(entry, *ino, ttl_ns.map_or(Scoped::Unset, Scoped::Plain))
             }
             Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, Scoped::Inside(*ttl_ns)),
+            Command::SetUnchangedTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, Scoped::Unchanged(*ttl_ns)),
             Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
             Command::Restore(step) => self.restore(entry, step),

@@ -284,7 +284,7 @@ pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> Scoped<ClusterTime> {
     match directory.default_ttl_ns() {
         Scoped::Plain(ns) => Scoped::Plain(entry.deadline_after(ns)),
-        Scoped::Unset | Scoped::Inside(_) => Scoped::Unset,
+        Scoped::Unset | Scoped::Inside(_) | Scoped::Unchanged(_) => Scoped::Unset,
     }
 }
 

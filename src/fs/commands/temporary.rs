@@ -1,8 +1,11 @@
-//! Folders for temporary files: directories whose `default-ttl` has the form `1h inside`.
+//! Folders for temporary files: directories whose `default-ttl` has the form `1h unchanged` or `1h inside`.
 //!
 //! All that is created below such a folder gets a deadline that [holds only inside](Scoped::Inside). If folders are
 //! nested, an inode belongs to the nearest one. The deadline ends for good when the inode gets a name that does not
 //! belong to its folder, or when the directory stops being such a folder (I23).
+//!
+//! In the form `unchanged`, each command of a client that changes an inode also renews its deadline. An expiry does not
+//! renew its directory: otherwise an abandoned tree would stay for one duration per level.
 //!
 //! Decision: these deadlines end in the entry that moves their directory, and are not judged when they are due. So an
 //! inode alone says whether it expires, also to snapshots and backups. Cost: that entry visits all names below the
@@ -14,12 +17,12 @@
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::scoped::Scoped;
 use crate::state::{Entry, State};
-use crate::{ClusterTime, Ino, Outcome, Refusal, Reply};
+use crate::{ClusterTime, Command, Ino, Outcome, Refusal, Reply};
 use itertools::Itertools;
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// `user.keelfs.default-ttl`, in either form. Zero clears it.
+    /// `user.keelfs.default-ttl`, in any form. Zero clears it.
     pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: Scoped<u64>) -> Outcome {
         let was_folder = self.directory(ino)?.is_temporary_folder();
         self.update_metadata(entry, ino, |inode| {
@@ -57,10 +60,32 @@ impl State {
         matches!(folders.all_equal_value(), Ok(Some(_)))
     }
 
+    fn folder_ttl_ns(&self, directory: Ino) -> Scoped<u64> {
+        let folder = self.folder_of(directory).and_then(|folder| self.inodes.get(&folder));
+        folder.map_or(Scoped::Unset, Inode::default_ttl_ns)
+    }
+
+    /// The inodes whose deadlines a command may renew. A deadline that is set, as from a backup, stays exact.
+    pub(super) fn renewable_by(&self, command: &Command) -> Vec<Ino> {
+        let sets_deadline = matches!(command, Command::SetExpiry { .. } | Command::SetNamelessExpiry { .. });
+        if sets_deadline || self.derived.temporary_folders.is_empty() { Vec::new() } else { self.uses(command) }
+    }
+
+    /// No change shortens a deadline, even if the folder has a shorter duration by now.
+    pub(super) fn renew_if_changed(&mut self, entry: &Entry, ino: Ino) {
+        if let Some(inode) = self.inodes.get(&ino).filter(|inode| inode.change == entry.index)
+            && let Scoped::Inside(deadline) = inode.rare.get().deadline
+            && let Some(parent) = self.derived.parent(ino)
+            && let Scoped::Unchanged(ttl_ns) = self.folder_ttl_ns(parent)
+            && !bugs::is_enabled(Bug::ChangedFileExpires)
+        {
+            self.put_deadline(ino, Scoped::Inside(deadline.max(entry.deadline_after(ttl_ns))));
+        }
+    }
+
     /// An inode is new in this directory. Unless it has a deadline, it gets that of the folder.
     pub(super) fn expire_with_folder(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
-        let folder = self.folder_of(parent).and_then(|folder| self.inodes.get(&folder));
-        let Some(ttl_ns) = folder.and_then(|folder| folder.default_ttl_ns().inside()) else { return };
+        let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return };
         if self.inodes.get(&ino).is_some_and(|inode| inode.deadline().is_none()) {
             self.put_deadline(ino, Scoped::Inside(entry.deadline_after(ttl_ns)));
         }

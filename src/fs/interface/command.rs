@@ -343,6 +343,13 @@ pub enum Command {
         ino: Ino,
         expiry: ExpiryChange,
     },
+
+    // --- since format 16
+    /// As `SetInsideTtl`, in the form `1h unchanged`: each change of a temporary file renews its deadline.
+    SetUnchangedTtl {
+        ino: Ino,
+        ttl_ns: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

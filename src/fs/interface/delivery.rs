@@ -76,6 +76,7 @@ impl Command {
             | Command::Rewrite(_)
             | Command::ReportPrograms { .. }
             | Command::SetInsideTtl { .. }
+            | Command::SetUnchangedTtl { .. }
             | Command::SetNamelessExpiry { .. } => {
                 Delivery { if_late: Harmful, ends_with_session: false, is_swap: false }
             }

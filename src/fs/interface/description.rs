@@ -10,7 +10,9 @@ use super::restore::RestoreStep;
 use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
-use super::types::{FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT};
+use super::types::{
+    FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UNCHANGED_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT,
+};
 use Effort::{Cheap, Costly};
 use Follows::NoEvent;
 use Increase::{Grows, GrowsByBody, NoGrowth};
@@ -273,6 +275,9 @@ impl Command {
             Command::SetInsideTtl { ino, .. } => {
                 let event = Follows::Attributes(*ino);
                 since(TEMPORARY_FOLDERS_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, event)
+            }
+            Command::SetUnchangedTtl { ino, .. } => {
+                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
             }
             Command::ReplaceStaged { ino, pieces, .. } => {
                 let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));

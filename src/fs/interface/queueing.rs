@@ -125,6 +125,7 @@ impl Command {
             | Command::Recall(_)
             | Command::Rewrite(_)
             | Command::SetInsideTtl { .. }
+            | Command::SetUnchangedTtl { .. }
             | Command::ReplaceStaged { .. }
             | Command::SetNamelessExpiry { .. }
             | Command::Snapshot(_) => return None,

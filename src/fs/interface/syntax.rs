@@ -24,7 +24,7 @@ use super::command::Command;
 use super::reply::Refusal;
 use super::transaction::{Check, Step, Transaction};
 use super::types::{Ino, Location, LogIndex, Name};
-use super::values::{parse_decimal, split_where, value_of};
+use super::values::{parse_decimal, split_where, strip_word, value_of};
 use bytes::Bytes;
 use keelfs_base::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use serde::Deserialize;
@@ -83,7 +83,9 @@ pub fn advice(name: &[u8]) -> &'static str {
         Some(Virtual::CasStaged) => "use an id, the number of bytes staged, a version, and optionally ttl=DURATION",
         Some(Virtual::ReplaceIf) => "use a version, such as 912",
         Some(Virtual::Ttl) => "use a duration, such as 30 (seconds), 5min, 1h30m or 7d",
-        Some(Virtual::DefaultTtl) => "use a duration and the word inside, such as 1h inside, or 0 to remove it",
+        Some(Virtual::DefaultTtl) => {
+            "use a duration and the word unchanged or inside, as in 1h unchanged, or 0 to remove it"
+        }
         Some(Virtual::Expires) => {
             "use a future date (2027-12-25), a time with its zone (2027-12-25T18:00:00+01:00), or seconds since 1970 \
              (date +%s); for a duration, use user.keelfs.ttl"
@@ -122,9 +124,10 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         Virtual::ReplaceIf => Command::SetReplaceIf { ino, version: Some(parse_version(value)?) },
         Virtual::Ttl => Command::SetExpiry { ino, expiry: parse_ttl(value)? },
         Virtual::Expires => Command::SetExpiry { ino, expiry: parse_expires(value)? },
-        Virtual::DefaultTtl => match strip_inside(value) {
-            Some(duration) => Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? },
-            None => Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) },
+        Virtual::DefaultTtl => match (strip_inside(value), strip_word(value, b"unchanged")) {
+            (Some(duration), _) => Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? },
+            (_, Some(duration)) => Command::SetUnchangedTtl { ino, ttl_ns: parse_duration_ns(duration)? },
+            _ => Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) },
         },
         Virtual::Ephemeral if value.trim_ascii().eq_ignore_ascii_case(b"session") => {
             Command::SetEphemeral { ino, ephemeral: true }

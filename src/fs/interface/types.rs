@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by
 /// which entries are applied.
-pub const FORMAT: u32 = 15;
+pub const FORMAT: u32 = 16;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
@@ -23,6 +23,8 @@ pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 pub(crate) const UPDATES_FORMAT: u32 = 15;
 /// From this format on, all leaders know that an idle cluster makes few entries.
 pub(crate) const REST_FORMAT: u32 = 15;
+/// From this format on, expiry can spare what is in use: files that change, and delegations.
+pub(crate) const UNCHANGED_FORMAT: u32 = 16;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
 

@@ -122,9 +122,13 @@ pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
 
 /// The value before the word `inside`. `None`: that is not the last word.
 pub fn strip_inside(text: &[u8]) -> Option<&[u8]> {
+    strip_word(text, b"inside")
+}
+
+pub(super) fn strip_word<'a>(text: &'a [u8], last: &[u8]) -> Option<&'a [u8]> {
     let text = text.trim_ascii();
     let (value, word) = text.split_at_checked(text.iter().rposition(u8::is_ascii_whitespace)?)?;
-    word.trim_ascii().eq_ignore_ascii_case(b"inside").then(|| value.trim_ascii())
+    word.trim_ascii().eq_ignore_ascii_case(last).then(|| value.trim_ascii())
 }
 
 /// Parse `SIZE`, `files=COUNT`, or both.

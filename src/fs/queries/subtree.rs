@@ -438,6 +438,7 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::SetReplaceIf { .. }
         | Command::SetDefaultTtl { .. }
         | Command::SetInsideTtl { .. }
+        | Command::SetUnchangedTtl { .. }
         | Command::Lock { .. }
         | Command::CancelLock { .. }
         | Command::ReleaseOwner { .. }
@@ -511,6 +512,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::SetNamelessExpiry { ino, .. }
         | Command::SetDefaultTtl { ino, .. }
         | Command::SetInsideTtl { ino, .. }
+        | Command::SetUnchangedTtl { ino, .. }
         | Command::SetEphemeral { ino, .. }
         | Command::SetQuota { ino, .. }
         | Command::Lock { ino, .. }

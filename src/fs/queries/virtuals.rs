@@ -6,6 +6,7 @@
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
 use crate::state::inode::{Inode, InodeKind};
+use crate::state::scoped::Scoped;
 use crate::syntax::{self, Virtual};
 use crate::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
 use bytes::Bytes;
@@ -28,7 +29,7 @@ impl State {
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
             Virtual::DefaultTtl => {
-                default_ttl(inode).map(|seconds| format!("{seconds}{}", scope(inode.is_temporary_folder())))
+                default_ttl(inode).map(|seconds| format!("{seconds}{}", inode.default_ttl_ns().suffix()))
             }
             Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
             Virtual::Quota => self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
@@ -46,11 +47,11 @@ impl State {
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
         // A copy belongs to no session, so that of an ephemeral inode has expired. 0 would mean that it never does.
         let expires = inode.ephemeral().map(|_| 1).or(self.expires(inode));
-        let expiry_scope = scope(inode.expires_inside() && inode.ephemeral().is_none());
+        let expiry_scope = if inode.ephemeral().is_some() { "" } else { inode.rare.get().deadline.suffix() };
         let expires = expires.map(|seconds| format!("{}{expiry_scope}", seconds.max(1)));
         let expires = expires.or_else(|| self.is_kept_in_folder(ino, inode).then(|| "0".into()));
         let expires = expires.map(|value| ("user.keelfs.expires", value));
-        let default_scope = scope(inode.is_temporary_folder());
+        let default_scope = inode.default_ttl_ns().suffix();
         let default_ttl =
             inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_scope}")));
         let quota = self.quotas.get(&ino).map(|quota| ("user.keelfs.quota", syntax::quota_text(*quota)));
@@ -144,6 +145,7 @@ impl State {
             "expires-inside": inode.expires_inside(),
             "default-ttl": default_ttl(inode),
             "default-ttl-inside": inode.is_temporary_folder(),
+            "default-ttl-unchanged": matches!(inode.default_ttl_ns(), Scoped::Unchanged(_)),
             "ephemeral": inode.ephemeral().map(|_| "session"),
             "quota": self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
             "owner": self.owner(ino, inode),
@@ -155,9 +157,4 @@ impl State {
 
 fn default_ttl(inode: &Inode) -> Option<u64> {
     inode.default_ttl_ns().get().map(syntax::seconds_rounded_up)
-}
-
-/// What follows a value that holds only inside a folder for temporary files.
-fn scope(is_inside: bool) -> &'static str {
-    if is_inside { " inside" } else { "" }
 }

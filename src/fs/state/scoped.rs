@@ -1,4 +1,4 @@
-//! A deadline or a default time to live, in one of its two forms.
+//! A deadline or a default time to live, in one of its forms.
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -10,20 +10,31 @@ pub enum Scoped<T> {
     Plain(T),
     /// A deadline that holds only inside a folder for temporary files, or the default of such a folder. Since format 15.
     Inside(T),
+    /// The default of a folder in which each change renews the deadline. No deadline has this form. Since format 16.
+    Unchanged(T),
 }
 
 impl<T> Scoped<T> {
     pub(crate) fn get(self) -> Option<T> {
         match self {
             Scoped::Unset => None,
-            Scoped::Plain(value) | Scoped::Inside(value) => Some(value),
+            Scoped::Plain(value) | Scoped::Inside(value) | Scoped::Unchanged(value) => Some(value),
         }
     }
 
     pub(crate) fn inside(self) -> Option<T> {
         match self {
-            Scoped::Inside(value) => Some(value),
+            Scoped::Inside(value) | Scoped::Unchanged(value) => Some(value),
             Scoped::Unset | Scoped::Plain(_) => None,
+        }
+    }
+
+    /// What follows the value in an attribute.
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Scoped::Unset | Scoped::Plain(_) => "",
+            Scoped::Inside(_) => " inside",
+            Scoped::Unchanged(_) => " unchanged",
         }
     }
 }
@@ -35,6 +46,7 @@ impl<T: Serialize> Serialize for Scoped<T> {
             Scoped::Unset => 0_u8.serialize(serializer),
             Scoped::Plain(value) => (1_u8, value).serialize(serializer),
             Scoped::Inside(value) => (2_u8, value).serialize(serializer),
+            Scoped::Unchanged(value) => (3_u8, value).serialize(serializer),
         }
     }
 }

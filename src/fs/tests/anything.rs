@@ -318,6 +318,7 @@ pub fn entry() -> impl Strategy<Value = Entry> {
             Command::ReplaceStaged { ino, expected: LogIndex(version), expiry, pieces }
         }),
         2 => (ino(), number()).prop_map(|(ino, ttl_ns)| Command::SetInsideTtl { ino, ttl_ns }),
+        2 => (ino(), number()).prop_map(|(ino, ttl_ns)| Command::SetUnchangedTtl { ino, ttl_ns }),
         1 => Just(Command::Node(NodeCommand::Raise { format: FORMAT })),
     ];
     let session = prop_oneof![1 => Just(0_u64), 12 => 1..4_u64, 1 => number()];

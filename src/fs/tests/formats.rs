@@ -22,6 +22,8 @@ const ITEMS_12: &str = include_str!("items-12.hex");
 const ITEMS_13: &str = include_str!("items-13.hex");
 const ITEMS_14: &str = include_str!("items-14.hex");
 const ITEMS_15: &str = include_str!("items-15.hex");
+const ITEMS_16: &str = include_str!("items-16.hex");
+const STATE_HASH_16: &str = "HASH16";
 const STATE_HASH_15: &str = "a1a02bb613d0c08dd3bce89d829254ed";
 const STATE_HASH_14: &str = "7f7a99a415fa86dfdda33a496828bfbd";
 const STATE_HASH_13: &str = "d18223f5ee8fc8a60010a1a1eddedb1f";
@@ -269,6 +271,10 @@ fn since_format_15() -> Vec<Command> {
     ]
 }
 
+fn since_format_16() -> Vec<Command> {
+    vec![Command::SetUnchangedTtl { ino: Ino::ROOT, ttl_ns: SECOND }]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -290,6 +296,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_13(),
         since_format_14(),
         since_format_15(),
+        since_format_16(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -412,7 +419,9 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let temporary = apply(as_root(115, since_format_15().remove(1)));
     assert!(temporary.inode(Ino(2)).unwrap().expires_inside());
     compare_state(&temporary, ITEMS_15, STATE_HASH_15);
-    assert_eq!(apply(raise(2)).format(), 15, "the format never falls");
+    apply(raise(16));
+    compare_state(&apply(as_root(116, since_format_16().remove(0))), ITEMS_16, STATE_HASH_16);
+    assert_eq!(apply(raise(2)).format(), 16, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

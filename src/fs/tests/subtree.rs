@@ -82,6 +82,7 @@ fn commands(ino: Ino, other: Ino) -> Vec<Command> {
         Command::SetExpiry { ino, expiry: ExpiryChange::Clear },
         Command::SetDefaultTtl { ino, ttl_ns: None },
         Command::SetInsideTtl { ino, ttl_ns: 1 },
+        Command::SetUnchangedTtl { ino, ttl_ns: 1 },
         Command::SetNamelessExpiry { ino, expiry: ExpiryChange::Clear },
         Command::ReplaceStaged { ino, expected: LogIndex(1), expiry: ExpiryChange::Keep, pieces: Vec::new() },
         Command::SetEphemeral { ino, ephemeral: true },

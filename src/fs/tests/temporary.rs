@@ -42,13 +42,15 @@ fn a_locked_file_waits_for_its_unlock_and_cannot_be_locked_once_it_has_expired()
 }
 
 #[test]
-fn the_form_needs_its_format() {
+fn each_form_needs_its_format() {
     let mut fs = TestFs::new();
     fs.propose(Command::Node(NodeCommand::Raise { format: 14 })).unwrap();
     let ino = fs.directory("tmp");
     let expiry = ExpiryChange::InsideAt { unix_seconds: 1 };
     assert_eq!(fs.run(Command::SetInsideTtl { ino, ttl_ns: SECOND }), Err(Refusal::Unsupported));
     assert_eq!(fs.run(Command::SetExpiry { ino, expiry }), Err(Refusal::Unsupported));
+    fs.propose(Command::Node(NodeCommand::Raise { format: 15 })).unwrap();
+    assert_eq!(fs.run(Command::SetUnchangedTtl { ino, ttl_ns: SECOND }), Err(Refusal::Unsupported));
 }
 
 /// Holds [E3].

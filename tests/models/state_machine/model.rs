@@ -214,7 +214,7 @@ fn attribute_command() -> BoxedStrategy<Command> {
         6 => (prop_oneof![file(), ino()], expiry()).prop_map(|(ino, expiry)| Command::SetExpiry { ino, expiry }),
         1 => (parent(), prop::option::of(0..20u64))
             .prop_map(|(ino, s)| Command::SetDefaultTtl { ino, ttl_ns: s.map(|s| s * SECOND_NS) }),
-        5 => (parent(), 0..40u64).prop_map(|(ino, s)| Command::SetInsideTtl { ino, ttl_ns: s * SECOND_NS }),
+        5 => folder_command(0..40),
         1 => (file(), expiry()).prop_map(|(ino, expiry)| Command::SetNamelessExpiry { ino, expiry }),
         2 => (ino(), prop::bool::weighted(0.8)).prop_map(|(ino, ephemeral)| Command::SetEphemeral { ino, ephemeral }),
         3 => (parent(), prop::option::of(0..90u64), prop::option::of(1..9u64))
@@ -257,10 +257,16 @@ fn act_on_folders() -> BoxedStrategy<Act> {
         mode: 0o755,
         umask: 0,
     });
-    let folder = (parent(), 0..9u64).prop_map(|(ino, s)| Command::SetInsideTtl { ino, ttl_ns: s * SECOND_NS });
-    let command = prop_oneof![4 => make, 9 => name_command(), 2 => folder, 1 => attribute_command()];
+    let command = prop_oneof![4 => make, 9 => name_command(), 2 => folder_command(0..9), 1 => attribute_command()];
     let submit = command.prop_map(|command| Act::Submit { client: 0, who: Credentials::default(), command });
     prop_oneof![20 => submit, 1 => Just(Act::Compare), 1 => act()].boxed()
+}
+
+fn folder_command(seconds: std::ops::Range<u64>) -> impl Strategy<Value = Command> {
+    (parent(), seconds, any::<bool>()).prop_map(|(ino, seconds, renews)| match renews {
+        true => Command::SetUnchangedTtl { ino, ttl_ns: seconds * SECOND_NS },
+        false => Command::SetInsideTtl { ino, ttl_ns: seconds * SECOND_NS },
+    })
 }
 
 // --- state machine and model side by side

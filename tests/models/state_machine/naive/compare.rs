@@ -48,7 +48,11 @@ impl Naive {
         let names: Vec<u8> = node.xattrs.keys().flat_map(|name| name.iter().copied().chain([0])).collect();
         assert_eq!(world.ask(Query::ListXattrs { ino }), Ok(Answer::Bytes(names.into())), "attributes of {ino:?}");
         let stored = node.xattrs.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
-        let scope = if node.is_folder { " inside" } else { "" };
+        let scope = match (node.is_folder, node.renews) {
+            (true, true) => " unchanged",
+            (true, false) => " inside",
+            (false, _) => "",
+        };
         let computed = [
             ("version", Some(node.version.0.to_string())),
             ("change", Some(node.change.0.to_string())),

@@ -34,8 +34,10 @@ struct Node {
     /// The deadline comes from a folder for temporary files.
     is_temporary: bool,
     default_ttl: Option<u64>,
-    /// The default has the form `inside`.
+    /// The default has the form `inside` or `unchanged`.
     is_folder: bool,
+    /// It has the form `unchanged`.
+    renews: bool,
     ephemeral: Option<SessionId>,
     replace_if: Option<LogIndex>,
     quota: Option<Quota>,
@@ -121,6 +123,7 @@ impl Naive {
             return outcome.clone();
         }
         let outcome = self.within_quotas(|naive| naive.execute(&request.command, body));
+        self.renew_what_has_changed(&request.command);
         if let Some(standing) = self.sessions.get_mut(&request.session) {
             standing.outcomes.insert(request.sequence, outcome.clone());
         }
@@ -274,6 +277,11 @@ impl Naive {
             }
             Command::SetDefaultTtl { ino, ttl_ns } => self.set_default_ttl(ino, ttl_ns.unwrap_or(0), false),
             Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(ino, ttl_ns, true),
+            Command::SetUnchangedTtl { ino, ttl_ns } => {
+                self.set_default_ttl(ino, ttl_ns, true)?;
+                self.node(ino)?.renews = true;
+                Ok(Reply::Done)
+            }
             Command::SetQuota { ino, quota } => self.set_quota(ino, quota),
             Command::SetEphemeral { ino, ephemeral } => {
                 self.deletable(ino)?;
@@ -422,6 +430,7 @@ impl Naive {
             is_temporary: false,
             default_ttl: None,
             is_folder: false,
+            renews: false,
             ephemeral: None,
             replace_if: None,
             quota: None,

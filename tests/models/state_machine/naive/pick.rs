@@ -75,6 +75,7 @@ impl Naive {
             | Command::SetNamelessExpiry { ino, .. }
             | Command::SetDefaultTtl { ino, .. }
             | Command::SetInsideTtl { ino, .. }
+            | Command::SetUnchangedTtl { ino, .. }
             | Command::SetEphemeral { ino, .. }
             | Command::SetQuota { ino, .. } => self.resolve_ino(ino),
             _ => {}

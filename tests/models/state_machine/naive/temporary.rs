@@ -14,6 +14,7 @@ impl Naive {
         let directory = self.directory(ino)?;
         directory.default_ttl = Some(ttl_ns).filter(|ns| *ns > 0);
         directory.is_folder = is_inside && ttl_ns > 0;
+        directory.renews = false;
         // A new folder adopts the temporary files below it.
         if !directory.is_folder {
             self.keep_what_has_left(&folders);
@@ -75,6 +76,19 @@ impl Naive {
             self.folder_of(parent).and_then(|folder| self.nodes[&folder].default_ttl).map(|ttl| self.now + ttl);
         if let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.deadline.is_none()) {
             (node.deadline, node.is_temporary) = (deadline, deadline.is_some());
+        }
+    }
+
+    pub(super) fn renew_what_has_changed(&mut self, command: &Command) {
+        if matches!(command, Command::SetExpiry { .. } | Command::SetNamelessExpiry { .. } | Command::CloseSession) {
+            return;
+        }
+        for (ino, places) in self.folders_by_name() {
+            let folder = places.iter().min().and_then(|(_, folder)| self.nodes.get(folder.as_ref()?));
+            let renewed = folder.filter(|folder| folder.renews).and_then(|folder| Some(self.now + folder.default_ttl?));
+            if let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.change == self.index) {
+                node.deadline = node.deadline.max(renewed);
+            }
         }
     }
 

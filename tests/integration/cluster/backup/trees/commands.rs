@@ -173,6 +173,7 @@ impl Maker<'_> {
             }
             9 => Command::SetExpiry { ino, expiry: self.expiry() },
             10 if self.rng.percent(50) => Command::SetInsideTtl { ino: self.directory(), ttl_ns: YEAR_NS + 1 },
+            10 if self.rng.percent(50) => Command::SetUnchangedTtl { ino: self.directory(), ttl_ns: YEAR_NS + 1 },
             10 => Command::SetDefaultTtl { ino: self.directory(), ttl_ns: self.rng.percent(70).then_some(YEAR_NS + 1) },
             // The copy of an ephemeral directory would expire during the comparison. It has a test of its own.
             11 => Command::SetEphemeral { ino, ephemeral: !self.directories.contains(&ino) },
