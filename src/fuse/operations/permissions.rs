@@ -101,7 +101,7 @@ impl Call {
     }
 
     /// As [`Call::check_owner`], where the kernel has not checked the capabilities of root.
-    fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
+    pub(super) fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
         let is_owner = self.credentials.uid == file.uid
             || rights::may_act_as_owner(self.tid, self.credentials, file)
             || rights::is_unknown_root(self.tid, self.credentials);

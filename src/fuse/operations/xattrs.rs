@@ -82,6 +82,11 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
+            // A folder also deletes in subdirectories to which the caller has no access.
+            Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } => {
+                self.check_owner_strictly(&self.ask_for_change(ask::attributes(ino)).await?)?;
+                self.submit(command).await.map(drop)
+            }
             // A file of `O_TMPFILE` can so appear together with its expiry.
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
