@@ -20,13 +20,14 @@
 //! Cost: one entry a second in an idle cluster while there is any deadline, unless it is at [rest](super::rest).
 
 use super::rest::Rest;
-use crate::fs::{COURTESY_NS, ClusterTime, Command, Request, State};
+use crate::fs::{COURTESY_NS, ClusterTime, Command, LogIndex, Refusal, Request, State};
 use crate::limits::SESSION_TTL_NS;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
 use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME, REST_RENEWAL_INTERVAL, REST_TIME_MAX};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -114,7 +115,8 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     let mut silence = Silence { last: replica.state().cluster_time(), ..Silence::begin(Instant::now()) };
     let mut rest = Rest::default();
     let mut more = false;
-    while more || stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
+    let mut recalled = BTreeSet::new();
+    while more || stop.run_until_cancelled(pause(&replica, &mut recalled)).await.is_some() {
         more = false;
         // Cluster time must be read first: the process may be paused between any two of these reads.
         let (time, root, now) = (replica.cluster_time(), replica.state(), Instant::now());
@@ -129,8 +131,28 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         };
         drop(root);
         let full = commands.len() == BATCH_MAX;
-        let proposed = silence.see_during(propose(&replica, commands), || replica.state().cluster_time());
+        let proposed =
+            silence.see_during(propose(&replica, commands, &mut recalled), || replica.state().cluster_time());
         more = stop.run_until_cancelled(proposed).await == Some(true) && full;
+    }
+}
+
+/// Wait for the next check, or until a delegation that expiries have recalled has ended: its holder will soon borrow
+/// again.
+async fn pause(replica: &Replica, recalled: &mut BTreeSet<LogIndex>) {
+    let mut applied = replica.applied();
+    let has_ended = |delegation: &LogIndex| replica.state().is_recalled(*delegation).is_none();
+    let is_waiting = !recalled.is_empty();
+    let one_ended = async {
+        while recalled.extract_if(.., has_ended).count() == 0 {
+            applied.changed().await.ok()?;
+        }
+        Some(())
+    };
+    tokio::select! {
+        biased;
+        () = until_next(POLL_INTERVAL) => {}
+        Some(()) = one_ended, if is_waiting => {}
     }
 }
 
@@ -180,12 +202,17 @@ fn due(
 
 /// Propose these commands, and wait until they are applied, so that the next check does not find them again. Returns
 /// whether all of them were applied.
-async fn propose(replica: &Replica, commands: Vec<Command>) -> bool {
+async fn propose(replica: &Replica, commands: Vec<Command>, recalled: &mut BTreeSet<LogIndex>) -> bool {
     let proposals = commands.into_iter().map(|command| replica.propose(Request::sessionless(command), Bytes::new()));
     let Ok(results) = timeout(BATCH_TIMEOUT, join_all(proposals)).await else {
         tracing::debug!("expiries and session ends were not committed within {BATCH_TIMEOUT:?}");
         return false;
     };
+    for committed in results.iter().flatten() {
+        if let Err(Refusal::Delegated(blocked)) = committed {
+            recalled.insert(blocked.delegation);
+        }
+    }
     let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     errors.iter().for_each(|error| tracing::debug!("an expiry or session end was not committed: {error}"));
     errors.is_empty()
@@ -194,7 +221,7 @@ async fn propose(replica: &Replica, commands: Vec<Command>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{LogIndex, Reply, SessionId, Stamp, Timestamp};
+    use crate::fs::{Reply, SessionId, Stamp, Timestamp};
     use crate::timing::TICK_INTERVAL;
     use std::cell::Cell;
     use tokio::time::sleep;

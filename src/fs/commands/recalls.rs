@@ -4,8 +4,17 @@
 use crate::interface::description::Operand;
 use crate::state::State;
 use crate::state::delegations::Delegation;
+use crate::state::inode::Inode;
 use crate::state::outages::Courtesy;
-use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SessionId, SnapshotCommand};
+use crate::{
+    Blocked, Cause, ClusterTime, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SessionId,
+    SnapshotCommand, UNCHANGED_FORMAT,
+};
+use std::collections::BTreeSet;
+
+/// An expiry waits so long before it recalls a delegation, so that one recall serves many files.
+const EXPIRY_RECALL_DELAY_NS: u64 = 400_000_000;
+const LATE_EXPIRY_NS: u64 = 2_000_000_000;
 
 impl State {
     /// Whether a client waits for it. `None`: the delegation has ended, or has not begun in this state.
@@ -62,7 +71,36 @@ impl State {
             found.extend(self.inodes_of(operand).filter_map(held));
             found.extend(tree.into_iter().flat_map(|ino| self.delegations_below(ino, Cause::Inode(ino))));
         }
+        if self.is_patient_expiry(command) {
+            found.iter_mut().for_each(|blocked| blocked.cause = Cause::Expiry);
+        }
         found
+    }
+
+    /// An expiry is no rival: the holder may borrow again at once, and loses nothing while it is silent. But an expiry
+    /// of a file's own may guard a secret, so it counts as a client once it is late.
+    fn is_patient_expiry(&self, command: &Command) -> bool {
+        let Command::Expire { ino, deadline } = command else { return false };
+        let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
+        self.format >= UNCHANGED_FORMAT && (!is_late || self.inodes.get(ino).is_some_and(Inode::expires_inside))
+    }
+
+    /// The expiries that a leader should propose. Each of them either takes effect, or recalls a further delegation.
+    pub(super) fn due_expiries(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
+        let mut recalled = BTreeSet::new();
+        let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
+        expired.filter(|(_, ino)| !self.waits_for_unlock(*ino)).filter_map(move |&(deadline, ino)| {
+            let expiry = Command::Expire { ino, deadline };
+            let conflicts = self.conflicts(&expiry);
+            let may_recall = now.0.saturating_sub(deadline.0) >= EXPIRY_RECALL_DELAY_NS;
+            let recalls = |blocked: &Blocked| self.is_new_recall(*blocked) && recalled.insert(blocked.delegation);
+            (conflicts.is_empty() || may_recall && conflicts.iter().any(recalls)).then_some(expiry)
+        })
+    }
+
+    fn is_new_recall(&self, Blocked { delegation, cause }: Blocked) -> bool {
+        let Some((_, found)) = self.delegations.find(delegation) else { return false };
+        if cause == Cause::Expiry { found.recalled.is_none() } else { !found.is_awaited() }
     }
 
     /// The delegations whose reserves may be the reason why a quota has refused this command.

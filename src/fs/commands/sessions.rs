@@ -152,16 +152,10 @@ impl State {
     /// first.
     pub fn due(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
         let idle = self.derived.session_deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
-        let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
         let ends = idle.filter_map(|(_, id)| {
             Some(Command::EndSession { session: *id, last_seen: self.sessions.get(id)?.last_seen })
         });
-        let unlocked = expired.filter(|(_, ino)| !self.waits_for_unlock(*ino));
-        let expiries = unlocked.map(|(deadline, ino)| Command::Expire { ino: *ino, deadline: *deadline });
-        let has_recalled = |expiry: &Command| {
-            self.conflicts(expiry).iter().any(|conflict| self.is_recalled(conflict.delegation) == Some(true))
-        };
-        ends.chain(expiries.filter(move |expiry| !has_recalled(expiry)))
+        ends.chain(self.due_expiries(now))
     }
 
     pub fn next_expiry(&self) -> Option<ClusterTime> {

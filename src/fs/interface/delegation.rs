@@ -42,6 +42,8 @@ pub enum Cause {
     /// A node stops, and the others may follow. No client waits, so a silent holder keeps its delegation. Since format
     /// 11.
     Shutdown,
+    /// A file is due to expire. No client waits for that either. Since format 16.
+    Expiry,
 }
 
 /// A delegation, for operators.

@@ -261,7 +261,11 @@ impl Command {
                 since(OUTAGES_FORMAT, Readers, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
             }
             Command::Recall(Blocked { cause, .. }) => {
-                let format = if *cause == Cause::Shutdown { COURTESY_FORMAT } else { DELEGATIONS_FORMAT };
+                let format = match cause {
+                    Cause::Inode(_) | Cause::View | Cause::Space | Cause::Upgrade => DELEGATIONS_FORMAT,
+                    Cause::Shutdown => COURTESY_FORMAT,
+                    Cause::Expiry => UNCHANGED_FORMAT,
+                };
                 since(format, Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
             }
             // Without an operand, it recalls no delegation and outdates no answer. It may be what frees a full disk.

@@ -50,7 +50,7 @@ pub struct Queue {
 impl Delegation {
     /// Whether another client waits for its end.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.recalled.is_some_and(|cause| cause != Cause::Shutdown)
+        self.recalled.is_some_and(|cause| !matches!(cause, Cause::Shutdown | Cause::Expiry))
     }
 }
 

@@ -272,7 +272,10 @@ fn since_format_15() -> Vec<Command> {
 }
 
 fn since_format_16() -> Vec<Command> {
-    vec![Command::SetUnchangedTtl { ino: Ino::ROOT, ttl_ns: SECOND }]
+    vec![
+        Command::SetUnchangedTtl { ino: Ino::ROOT, ttl_ns: SECOND },
+        Command::Recall(Blocked { delegation: LogIndex(4), cause: Cause::Expiry }),
+    ]
 }
 
 #[test]

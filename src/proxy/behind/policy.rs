@@ -158,7 +158,7 @@ impl Policy {
                 let pause = self.pause(ino, now);
                 (now, if is_above { pause } else { YIELD_TIME }, Reason::Shared)
             }
-            Cause::View => (now, YIELD_TIME, Reason::Shared),
+            Cause::View | Cause::Expiry => (now, YIELD_TIME, Reason::Shared),
             Cause::Space => (now, PAUSE_MIN, Reason::Space),
             Cause::Upgrade | Cause::Shutdown => (now, 5 * PAUSE_MIN, Reason::Upgrade),
         });
