@@ -257,6 +257,9 @@ impl Filesystem for Adapter {
         }
         self.mounted.remove_open_file(ino, handle.0);
         self.mounted.files.handles().close(ino);
+        if !self.mounted.files.handles().is_open(ino) {
+            self.mounted.files.drafts().note_close(ino, &self.mounted.proxy, &self.mounted.runtime);
+        }
         reply.ok();
         self.polling.after_request(0, true);
     }

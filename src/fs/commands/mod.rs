@@ -6,6 +6,7 @@ pub mod attributes;
 pub mod cas;
 pub mod contents;
 pub mod courtesy;
+mod drafts;
 pub mod events;
 pub mod exchange;
 pub mod expiry;

@@ -109,6 +109,7 @@ impl State {
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
         self.remove_holders(ino);
         self.before_link(entry, ino, parent);
+        self.begin_draft(entry, ino, name);
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
         self.record_at(EventKind::Create, (parent, name), ino, None);

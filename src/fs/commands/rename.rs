@@ -42,6 +42,9 @@ impl State {
         }
         check_replace_if(source, target)?;
         self.check_move(mode, (from.parent, moved), (to.parent, replaced))?;
+        if self.is_draft(&from.name, source) {
+            self.end_draft(moved, replaced)?;
+        }
         match replaced {
             Some(other) if mode == RenameMode::Exchange => self.exchange(entry, (from, moved), (to, other)),
             _ => {

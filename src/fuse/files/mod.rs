@@ -5,11 +5,13 @@
 //! | `handles` `alias` | which inodes the kernel knows or has open; their numbers in snapshots |
 //! | `overlay` | the order between writes and mapped pages |
 //! | `closes` | the reports of files that were closed after a change |
+//! | `drafts` | the new files of updates that wait for their rename |
 //! | `prefetch` | when a directory is read ahead |
 //! | `staged` | the contents that programs pass in parts, for a compare-and-swap |
 
 pub mod alias;
 mod closes;
+mod drafts;
 pub mod handles;
 pub mod overlay;
 pub mod prefetch;
@@ -17,6 +19,7 @@ pub mod staged;
 
 use crate::kernel_cache::inodes::KernelInodes;
 use closes::Closes;
+use drafts::Drafts;
 use handles::Handles;
 use keelfs_proxy::Proxy;
 use overlay::Overlay;
@@ -35,6 +38,7 @@ pub struct Files {
     overlay: Arc<Overlay>,
     write_back_bytes: Semaphore,
     closes: Closes,
+    drafts: Drafts,
     prefetch: Prefetch,
     staged: Arc<Staged>,
 }
@@ -47,6 +51,7 @@ impl Files {
             overlay,
             write_back_bytes: Semaphore::new(WRITE_BACK_BYTES_MAX),
             closes: Closes::start(proxy.clone(), runtime),
+            drafts: Drafts::default(),
             prefetch: Prefetch::default(),
             staged: Staged::start(runtime),
         }
@@ -62,6 +67,10 @@ impl Files {
 
     pub fn closes(&self) -> &Closes {
         &self.closes
+    }
+
+    pub fn drafts(&self) -> &Drafts {
+        &self.drafts
     }
 
     pub fn prefetch(&self) -> &Prefetch {

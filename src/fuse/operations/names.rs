@@ -148,6 +148,7 @@ impl Call {
         let name = location.name.clone();
         // Only the kernel knows whether a file of `O_TMPFILE` may get a name. It sends no request if the file may not.
         let command = if self.handles().is_nameless(ino) {
+            self.mounted.files.drafts().before_link(ino, &location);
             Command::LinkNameless { ino, parent, name }
         } else {
             Command::Link { ino, parent, name }
@@ -241,6 +242,7 @@ impl Call {
     fn note_rename(&self, ino: Ino, to: &Location, [from_node, to_node]: [INodeNo; 2]) {
         self.mounted.kernel.places().note_rename(ino, from_node, to_node);
         self.inodes().with(ino, |inode| inode.note_move());
+        self.mounted.files.drafts().note_rename(ino);
         // A program may open the new name without a lookup.
         self.mounted.locks.indexes().record(ino, to.name.as_bytes());
     }

@@ -1,0 +1,35 @@
+//! Removes the draft of a `keelfs update --rename` that was killed between its link and its rename. The cluster would
+//! do so only at the end of this mount's session.
+
+use bytes::Bytes;
+use keelfs_fs::{COURTESY_NS, Command, Credentials, Ino, Location};
+use keelfs_proxy::Proxy;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+
+#[derive(Default)]
+pub struct Drafts(Mutex<BTreeMap<Ino, Location>>);
+
+impl Drafts {
+    /// An open file is about to get its first name.
+    pub fn before_link(&self, ino: Ino, at: &Location) {
+        if at.name.is_draft() {
+            self.0.lock().insert(ino, at.clone());
+        }
+    }
+
+    pub fn note_rename(&self, ino: Ino) {
+        self.0.lock().remove(&ino);
+    }
+
+    /// No program has this file open any more.
+    pub fn note_close(&self, ino: Ino, proxy: &Proxy, runtime: &Handle) {
+        let Some(Location { parent, name }) = self.0.lock().remove(&ino) else { return };
+        let unlink = Command::Unlink { parent, name, expected: Some(ino) };
+        let deadline = Instant::now() + Duration::from_nanos(COURTESY_NS);
+        let proxy = proxy.clone();
+        runtime.spawn(async move { proxy.submit(Credentials::default(), unlink, Bytes::new(), deadline).await });
+    }
+}
