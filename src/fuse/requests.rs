@@ -256,6 +256,7 @@ impl Filesystem for Adapter {
             self.mounted.release(ino, owners);
         }
         self.mounted.remove_open_file(ino, handle.0);
+        self.mounted.files.handles().count_run(ino, flags.0, -1);
         self.mounted.files.handles().close(ino);
         if !self.mounted.files.handles().is_open(ino) {
             self.mounted.files.drafts().note_close(ino, &self.mounted.proxy, &self.mounted.runtime);

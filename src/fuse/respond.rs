@@ -72,6 +72,7 @@ impl Mounted {
 
     /// The reply to a program that opens a file with these flags.
     fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
+        self.files.handles().count_run(ino, flags, 1);
         let handle = FileHandle(open.into_handle().0 | if flags & libc::O_DSYNC == 0 { 0 } else { SYNCS });
         if !self.options.pages {
             return (handle, FILE_FLAGS);

@@ -19,6 +19,9 @@ const NANOS_PER_SECOND: u32 = 1_000_000_000;
 /// The last byte of a lock range that extends to the end of the file (`OFFSET_MAX` in the kernel).
 const KERNEL_RANGE_END: u64 = i64::MAX as u64;
 
+/// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file. The flags of the release have it too.
+pub const OPENS_TO_EXECUTE: i32 = 0x20;
+
 /// The mode and umask of a new inode.
 #[derive(Clone, Copy, Debug)]
 pub struct CreateMode {

@@ -13,6 +13,7 @@
 
 use super::alias::{Alias, is_alias};
 use super::overlay::Overlay;
+use crate::abi::translate::OPENS_TO_EXECUTE;
 use crate::kernel_cache::inodes::KernelInodes;
 use fuser::FileHandle;
 use keelfs_fs::Ino;
@@ -73,6 +74,8 @@ struct Held {
     /// The number of replies that returned the inode and that the kernel has not forgotten.
     lookups: u64,
     opens: u32,
+    /// Those of the opens by which the kernel runs the file as a program.
+    runs: u32,
     /// Its last name was removed through this mount, or is about to be.
     is_removed_here: bool,
     /// It was created without a name and has not got one yet.
@@ -124,6 +127,17 @@ impl Handles {
 
     pub fn is_open(&self, ino: Ino) -> bool {
         self.held.lock().get(&ino).is_some_and(|held| held.opens > 0)
+    }
+
+    pub fn is_running(&self, ino: Ino) -> bool {
+        self.held.lock().get(&ino).is_some_and(|held| held.runs > 0)
+    }
+
+    /// The kernel has opened (1) or released (-1) the file with these flags.
+    pub fn count_run(&self, ino: Ino, flags: i32, step: i32) {
+        if flags & OPENS_TO_EXECUTE != 0 {
+            self.change(ino, |held| held.runs = held.runs.saturating_add_signed(step));
+        }
     }
 
     /// Whether the kernel knows the inode. It never forgets one that is watched.

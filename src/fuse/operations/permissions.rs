@@ -5,6 +5,7 @@
 
 use super::call::{Call, typed};
 use crate::abi::errno::{Kind, of_failure};
+use crate::abi::translate::OPENS_TO_EXECUTE;
 use crate::callers::mounts;
 use crate::callers::rights::{self, EXECUTE, READ, WRITE};
 use fuser::Errno;
@@ -19,8 +20,6 @@ use std::time::Instant;
 pub const NOBODY: u32 = u32::MAX;
 /// The extended attribute with the access list of an inode.
 pub const ACCESS_LIST: &str = "system.posix_acl_access";
-/// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file.
-const OPENS_TO_EXECUTE: i32 = 0x20;
 
 impl Call {
     /// The caller gets these attributes. If they are those of a directory with new permissions, its next lookup there

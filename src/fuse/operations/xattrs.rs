@@ -93,7 +93,7 @@ impl Call {
             }
             // The version 0 has an error of its own.
             Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
-                self.check_not_overtaken(ino, expected).await?;
+                self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
             }
             command => self.submit_with(command, body).await.map(drop),
@@ -102,8 +102,12 @@ impl Call {
 
     /// A swap that has already lost needs no upload and no entry in the log. A lower version proves nothing, because a
     /// queued change has no version yet.
-    async fn check_not_overtaken(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
+    async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
         let found = self.ask_for_change(ask::attributes(ino)).await?;
+        // The kernel protects a running program only against an open for writing.
+        if self.handles().is_running(ino) {
+            return Err(Errno::ETXTBSY);
+        }
         let is_named_file = found.kind == FileKind::File && found.nlink > 0;
         if is_named_file && found.version > expected { Err(Errno::EBUSY) } else { Ok(()) }
     }
@@ -116,7 +120,7 @@ impl Call {
     async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
         let StagedCas { id, length, expected, expiry } = cas;
         let content = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
-        self.check_not_overtaken(ino, expected).await?;
+        self.check_swap(ino, expected).await?;
         if content.len() <= BODY_BYTES_MAX {
             let replace = Command::Replace { ino, expected, expiry, length: content.len() as u32 };
             return self.submit_with(replace, content).await.map(drop);
@@ -124,6 +128,8 @@ impl Call {
         let sender = self.sender().await?;
         let staged = self.proxy().stage_content(sender, &content).await;
         let staged = staged.map_err(|failure| of_failure(&failure, Kind::Change))?;
+        // The upload may have taken seconds.
+        self.check_swap(ino, expected).await?;
         let pieces = staged.iter().map(InUse::ino).collect();
         match self.submit(Command::ReplaceStaged { ino, expected, expiry, pieces }).await {
             // The pieces have ended with the session that staged them.
