@@ -15,6 +15,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long a content is kept after its latest part.
 const IDLE_TIME: Duration = Duration::from_secs(30);
@@ -30,11 +31,19 @@ pub struct ContentKey {
 struct Content {
     bytes: Vec<u8>,
     last_part: Instant,
+    memory: OwnedSemaphorePermit,
 }
 
-#[derive(Default)]
 pub struct Staged {
     contents: Mutex<HashMap<ContentKey, Content>>,
+    /// In bytes.
+    memory: Arc<Semaphore>,
+}
+
+impl Default for Staged {
+    fn default() -> Staged {
+        Staged { contents: Mutex::default(), memory: Arc::new(Semaphore::new(STAGED_BYTES_MAX)) }
+    }
 }
 
 impl Staged {
@@ -53,25 +62,34 @@ impl Staged {
 
     /// Add a part at the end of a content. The offset 0 begins a new content. An error drops the content.
     pub fn add(&self, key: ContentKey, offset: u64, part: &[u8]) -> Result<(), Errno> {
-        let mut contents = self.contents.lock();
-        let earlier = contents.remove(&key);
-        let mut bytes = if offset == 0 { Vec::new() } else { of_length(earlier, offset)? };
-        let length = bytes.len() + part.len();
-        if length > STAGED_CONTENT_BYTES_MAX {
+        let now = Instant::now();
+        let earlier = self.contents.lock().remove(&key).filter(|_| offset > 0);
+        let mut content = match offset {
+            // The id may be as long as an attribute. This also limits the number of contents.
+            0 => Content { bytes: Vec::new(), last_part: now, memory: self.reserve(XATTR_VALUE_BYTES_MAX)? },
+            _ => of_length(earlier, offset)?,
+        };
+        if content.bytes.len() + part.len() > STAGED_CONTENT_BYTES_MAX {
             return Err(Errno::EFBIG);
         }
-        let used: usize = contents.values().map(|other| memory_bytes(other.bytes.len())).sum();
-        if used + memory_bytes(length) > STAGED_BYTES_MAX {
-            return Err(Errno::EBUSY);
-        }
-        bytes.extend_from_slice(part);
-        contents.insert(key, Content { bytes, last_part: Instant::now() });
+        content.memory.merge(self.reserve(part.len())?);
+        content.bytes.extend_from_slice(part);
+        content.last_part = now;
+        self.contents.lock().insert(key, content);
         Ok(())
     }
 
-    /// Remove a content, which must have this length.
-    pub fn take(&self, key: &ContentKey, length: u64) -> Result<Bytes, Errno> {
-        of_length(self.contents.lock().remove(key), length).map(Bytes::from)
+    /// Remove a content, which must have this length. Its memory counts until the permit is dropped.
+    pub fn take(&self, key: &ContentKey, length: u64) -> Result<(Bytes, OwnedSemaphorePermit), Errno> {
+        let Content { bytes, memory, .. } = of_length(self.contents.lock().remove(key), length)?;
+        Ok((bytes.into(), memory))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Errno> {
+        if self.memory.available_permits() < bytes {
+            self.drop_idle(Instant::now());
+        }
+        self.memory.clone().try_acquire_many_owned(bytes as u32).or(Err(Errno::EBUSY))
     }
 
     fn drop_idle(&self, now: Instant) {
@@ -79,14 +97,9 @@ impl Staged {
     }
 }
 
-fn of_length(content: Option<Content>, length: u64) -> Result<Vec<u8>, Errno> {
-    let bytes = content.ok_or(Errno::EBUSY)?.bytes;
-    if bytes.len() as u64 == length { Ok(bytes) } else { Err(Errno::EINVAL) }
-}
-
-/// The id may be as long as an attribute. This also limits the number of contents.
-fn memory_bytes(length: usize) -> usize {
-    length + XATTR_VALUE_BYTES_MAX
+fn of_length(content: Option<Content>, length: u64) -> Result<Content, Errno> {
+    let content = content.ok_or(Errno::EBUSY)?;
+    if content.bytes.len() as u64 == length { Ok(content) } else { Err(Errno::EINVAL) }
 }
 
 #[cfg(test)]
@@ -104,9 +117,9 @@ mod tests {
         assert_eq!(staged.add(key(1), 0, b"ab"), Ok(()));
         assert_eq!(staged.add(key(2), 2, b"xx"), Err(Errno::EBUSY));
         assert_eq!(staged.add(key(1), 2, b"c"), Ok(()));
-        assert_eq!(staged.take(&key(2), 3), Err(Errno::EBUSY));
-        assert_eq!(staged.take(&key(1), 3), Ok("abc".into()));
-        assert_eq!(staged.take(&key(1), 3), Err(Errno::EBUSY));
+        assert_eq!(staged.take(&key(2), 3).err(), Some(Errno::EBUSY));
+        assert_eq!(staged.take(&key(1), 3).unwrap().0, "abc");
+        assert_eq!(staged.take(&key(1), 3).err(), Some(Errno::EBUSY));
     }
 
     #[test]
@@ -114,9 +127,9 @@ mod tests {
         let staged = Staged::default();
         assert_eq!(staged.add(key(1), 0, b"ab"), Ok(()));
         assert_eq!(staged.add(key(1), 3, b"d"), Err(Errno::EINVAL));
-        assert_eq!(staged.take(&key(1), 2), Err(Errno::EBUSY));
+        assert_eq!(staged.take(&key(1), 2).err(), Some(Errno::EBUSY));
         assert_eq!(staged.add(key(1), 0, b"ab"), Ok(()));
-        assert_eq!(staged.take(&key(1), 3), Err(Errno::EINVAL));
+        assert_eq!(staged.take(&key(1), 3).err(), Some(Errno::EINVAL));
     }
 
     #[test]
@@ -124,6 +137,8 @@ mod tests {
         let (staged, largest) = (Staged::default(), vec![0; STAGED_CONTENT_BYTES_MAX]);
         let added: Vec<_> = (0..4).map(|uid| staged.add(key(uid), 0, &largest)).collect();
         assert_eq!(added, [Ok(()), Ok(()), Ok(()), Err(Errno::EBUSY)]);
+        let _in_swap = staged.take(&key(0), largest.len() as u64).unwrap();
+        assert_eq!(staged.add(key(3), 0, &largest), Err(Errno::EBUSY));
         staged.drop_idle(Instant::now() + IDLE_TIME);
         assert_eq!(staged.add(key(3), 0, &largest), Ok(()));
         assert_eq!(staged.add(key(3), largest.len() as u64, b"x"), Err(Errno::EFBIG));

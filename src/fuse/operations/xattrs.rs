@@ -119,7 +119,7 @@ impl Call {
     /// `user.keelfs.cas-staged`
     async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
         let StagedCas { id, length, expected, expiry } = cas;
-        let content = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
+        let (content, _memory) = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
         self.check_swap(ino, expected).await?;
         if content.len() <= BODY_BYTES_MAX {
             let replace = Command::Replace { ino, expected, expiry, length: content.len() as u32 };
