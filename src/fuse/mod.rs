@@ -61,6 +61,8 @@ pub use callers::{cgroup, proc};
 pub use fencing::queue_note::ForeignNote;
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
+#[doc(hidden)]
+pub use mount::origin::Origin;
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};
 pub use mount::{kernel, table};
 pub use operations::fenced::{FencedProcess, Fences};

@@ -9,12 +9,13 @@ use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
 use super::files::alias::is_alias;
 use super::kernel_cache::places::Route;
+use super::mount::origin::Origin;
 use super::operations::call::Call;
 use super::operations::contents::{Position, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
-use super::respond::{DirectoryReply, EntryReply, LookupReply, SetattrReply, XattrReply};
+use super::respond::{DirectoryReply, EntryReply, LookupReply, Respond, SetattrReply, XattrReply};
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -480,6 +481,11 @@ impl Filesystem for Adapter {
     }
 
     fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        if name == Origin::ATTRIBUTE {
+            let origin = Origin::new(self.mounted.proxy.nodes(), &self.mounted.root.path, self.mounted.device);
+            let value = serde_json::to_vec(&origin).map(Bytes::from).or(Err(Errno::EIO));
+            return XattrReply { reply, size }.respond(value, &self.mounted);
+        }
         if !self.supports(name) {
             return reply.error(Errno::EOPNOTSUPP);
         }

@@ -11,6 +11,7 @@
 pub mod kernel;
 pub mod namespace;
 pub mod options;
+pub mod origin;
 pub mod root;
 pub mod table;
 

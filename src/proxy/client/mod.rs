@@ -180,6 +180,16 @@ impl Client {
         self.inner.links.own.keys.as_ref().and_then(Keys::limit).is_some()
     }
 
+    /// The addresses that this client tries, beginning with the preferred one.
+    pub fn known_addresses(&self) -> Vec<SocketAddr> {
+        self.inner.nodes.lock().all()
+    }
+
+    /// The directory of the whole tree that is the root for this client.
+    pub fn scope(&self) -> Vec<u8> {
+        self.inner.links.own.keys.as_ref().and_then(Keys::limit).map_or(b"/".into(), |limit| limit.path.clone())
+    }
+
     /// The node of this process. `None`: this client uses nodes of other processes.
     pub fn node(&self) -> Option<NodeId> {
         self.inner.here.as_ref()?.identity().node
