@@ -4,54 +4,128 @@ use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
 use crate::client::{self, NODES_VARIABLE, look_up, nodes_of_environment};
 use crate::machine::cluster::directory::ClusterDir;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::mounted_path::{HINT_TIME, Mount};
+use crate::machine::process::within;
 use crate::machine::remote::{DEFAULT_DIR, Remote};
 use crate::machine::settings::local::{Local, is_same};
 use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
 use crate::net::NodeList;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use uuid::Uuid;
 
-/// From `--node` or `--dir`, else from KEELFS_NODES, else from `./cluster`, else from the settings of this machine.
+/// A mount that waits for its majority would not tell whether it contains `./cluster`.
+const LOOK_TIME: Duration = Duration::from_secs(1);
+
+/// From `--node` or `--dir`, else from KEELFS_NODES, else from `./cluster`, else from the settings of this machine, else
+/// from the mount of the working directory.
 pub fn cluster(args: &RemoteArgs) -> ExitResult<Remote> {
-    choose(args, None)
+    named(args)?.map_or_else(|| nearest(args, None, None), Ok)
 }
 
 /// The same for a subcommand of this machine's node. Named nodes are reached with its keys, unless there are
 /// others.
 pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Remote> {
-    let are_named = args.node.is_some() || (args.dir.is_none() && nodes_of_environment()?.is_some());
-    let tls = if are_named { local.keys(args.tls.as_deref()) } else { args.tls.clone() };
-    choose(&RemoteArgs { tls, ..args.clone() }, Some(local))
+    let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
+    named(&with_keys)?.map_or_else(|| nearest(args, Some(local), None), Ok)
 }
 
-fn choose(args: &RemoteArgs, local: Option<&Local>) -> ExitResult<Remote> {
-    let here = Path::new(DEFAULT_DIR);
-    // Nil: any cluster that responds at the addresses.
-    let at = |nodes: NodeList| {
-        let keys = args.tls.clone().or_else(|| keys_for(&nodes));
-        let keys = client::load_keys(keys.as_deref())?;
-        Remote::to(look_up(&nodes)?, Uuid::nil(), keys, args.timeout)
+/// The same for a subcommand with a path in this mount. `has_only_local_paths`: no path depends on the usual order.
+pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: bool) -> ExitResult<Remote> {
+    match named(args)? {
+        Some(remote) => Ok(remote),
+        None if has_only_local_paths && let Some(remote) = shown_by(mount, args)? => Ok(remote),
+        None => nearest(args, None, Some(mount)),
+    }
+}
+
+fn named(args: &RemoteArgs) -> ExitResult<Option<Remote>> {
+    let nodes = match (&args.node, &args.dir) {
+        (Some(nodes), _) => Some(nodes.clone()),
+        (None, Some(dir)) => return ClusterDir::load(dir)?.remote(args.timeout).map(Some),
+        (None, None) => nodes_of_environment()?,
     };
-    if let Some(nodes) = &args.node {
-        return at(nodes.clone());
-    }
-    if let Some(dir) = &args.dir {
-        return ClusterDir::load(dir)?.remote(args.timeout);
-    }
-    match nodes_of_environment()? {
-        Some(nodes) => at(nodes),
-        None if ClusterDir::exists(here) && args.tls.is_some() => Err(ExitError::usage(format!(
-            "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
+    nodes.map(|nodes| at(&nodes, Uuid::nil(), args)).transpose()
+}
+
+/// `cluster` is nil for any cluster that responds at the addresses.
+fn at(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Remote> {
+    let keys = args.tls.clone().or_else(|| keys_for(nodes));
+    let keys = client::load_keys(keys.as_deref())?;
+    Remote::to(look_up(nodes)?, cluster, keys, args.timeout)
+}
+
+fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> ExitResult<Remote> {
+    let around = Mount::of_working_directory();
+    if has_default_directory(around.as_ref()) {
+        if args.tls.is_some() {
+            return Err(ExitError::usage(format!(
+                "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
                  has its own certificates, or none"
-        ))),
-        None if ClusterDir::exists(here) => ClusterDir::load(here)?.remote(args.timeout),
-        None => match local {
-            Some(local) => Remote::of_machine(local, args.tls.as_deref(), args.timeout),
-            None => Remote::of_machine(&node_of_package()?, args.tls.as_deref(), args.timeout),
-        },
+            )));
+        }
+        return ClusterDir::load(DEFAULT_DIR.as_ref())?.remote(args.timeout);
     }
+    let local = match local {
+        Some(local) => local,
+        None => &node_of_package()?,
+    };
+    if let Some(mount) = around.as_ref().or(mount) {
+        match (local.cluster()?, &mount.origin) {
+            (None, _) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
+            (Some((own, _)), Some(shown)) if !own.is_nil() && own.as_u128() != shown.cluster => {
+                let point = shell_word(&mount.entry.path);
+                warn(&format!("this command uses the cluster of this machine, not that of {point}; see --node"));
+            }
+            _ => {}
+        }
+    }
+    Remote::of_machine(local, args.tls.as_deref(), args.timeout)
+}
+
+/// The cluster of a mount, with the keys that the caller would have for it anyway.
+fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
+    if let Some(trial) = trial_cluster_of(mount).filter(|_| args.tls.is_none()) {
+        return trial.remote(args.timeout).map(Some);
+    }
+    let Some(origin) = &mount.origin else { return Ok(None) };
+    // The advice of `Remote::of_machine` helps more than a refused connection.
+    if client::keys_directory(args.tls.as_deref())?.is_none() && node_of_package()?.needs_root() {
+        return Ok(None);
+    }
+    let nodes = NodeList(origin.nodes.iter().map(|node| (*node).into()).collect());
+    at(&nodes, Uuid::from_u128(origin.cluster), args).map(Some)
+}
+
+/// For `keelfs cluster`: the cluster in this directory. By default, also the one in whose mount the caller works.
+pub fn trial_cluster(dir: &Path) -> ExitResult<ClusterDir> {
+    let around = (dir == Path::new(DEFAULT_DIR)).then(Mount::of_working_directory).flatten();
+    match around.filter(|mount| !has_default_directory(Some(mount))) {
+        Some(mount) => trial_cluster_of(&mount).ok_or_else(|| {
+            ExitError::failed("the working directory is in a mount of keelfs: name the cluster's directory with --dir")
+        }),
+        None => ClusterDir::load(dir),
+    }
+}
+
+/// `around`: the mount of the working directory.
+fn has_default_directory(around: Option<&Mount>) -> bool {
+    let exists = || ClusterDir::exists(DEFAULT_DIR.as_ref());
+    if around.is_some() { within(LOOK_TIME, exists) == Some(true) } else { exists() }
+}
+
+/// The trial cluster whose directory is beside the mount point. Another user could have put anything there.
+fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
+    let dir = mount.entry.path.parent()?.join(DEFAULT_DIR);
+    let trial = within(HINT_TIME, move || ClusterDir::load(&dir).ok().filter(ClusterDir::is_own))??;
+    let is_shown = match &mount.origin {
+        Some(origin) => origin.cluster == trial.config.cluster.as_u128(),
+        None => trial.nodes().any(|node| node.mount.as_ref() == Some(&mount.entry.path)),
+    };
+    is_shown.then_some(trial)
 }
 
 /// The file of the package describes one node. It does not count if `--data` names another.

@@ -6,9 +6,9 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `output` `modes` `paths` | text and JSON, the modes of copies, the meaning of paths |
+//! | 1 | `output` `modes` `paths` | text and JSON, the modes of copies, slashes and links in paths |
 //! | 2 | `args` | the arguments and help texts of all subcommands |
-//! | 3 | `config` `find` | the file with the flags of `serve`; the cluster or node that the arguments mean |
+//! | 3 | `config` `find` `resolve` `hints` | the file with the flags of `serve`; the cluster, node and paths that the arguments mean |
 //! | 4 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 5 | `mount` `node` `cluster` | subcommands for mounts; for nodes and their keys; for a cluster on this machine |
 
@@ -18,12 +18,14 @@ mod config;
 mod coordinate;
 mod files;
 mod find;
+mod hints;
 mod inspect;
 mod modes;
 mod mount;
 mod node;
 mod output;
 mod paths;
+mod resolve;
 
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitResult};
@@ -63,7 +65,7 @@ pub fn main() -> ExitCode {
                 error.exit = Exit::Failed;
             }
             if matches!(error.exit, Exit::NotFound | Exit::Failed)
-                && let Some(hint) = paths::hint(&args::tree_paths::tree_paths(&matches))
+                && let Some(hint) = hints::after_failure(&matches)
             {
                 error.message += &format!("; {hint}");
             }

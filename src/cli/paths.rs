@@ -2,12 +2,8 @@
 
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
-use crate::fuse::table;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::proxy::Failure;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 
 /// The tree that `--snapshot` chooses, for reading.
 pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client> {
@@ -22,7 +18,7 @@ pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
     if path.spelling().is_directory && !tree.metadata(path).await.is_ok_and(|found| found.is_dir()) {
         return Err(not_directory(path));
     }
-    check_unambiguous(tree, path).await
+    Ok(())
 }
 
 /// Check a path that is removed or moved.
@@ -33,7 +29,7 @@ pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
     if path.spelling().is_directory && !tree.metadata(path).await?.is_dir() {
         return Err(not_directory(path));
     }
-    check_unambiguous(tree, path).await
+    Ok(())
 }
 
 /// Check the new path of what is moved.
@@ -46,8 +42,7 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> Exit
         };
         return Err(ExitError::failed(format!("cannot move {from} into {to}: {why}")));
     }
-    check_not_own_target(tree, from, to).await?;
-    check_unambiguous(tree, to).await
+    check_not_own_target(tree, from, to).await
 }
 
 /// A symbolic link that replaces the file to which it leads would destroy it.
@@ -60,37 +55,6 @@ pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath)
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
         _ => Ok(()),
     }
-}
-
-/// A path without its first slash begins at the root of the tree. In a mount, its user may mean another file.
-pub async fn check_unambiguous(tree: &Client, path: &TreePath) -> ExitResult {
-    let relative = path.as_ref().strip_prefix("/").unwrap_or(path.as_ref());
-    if path.spelling().is_relative
-        && let Some(here) = std::path::absolute(relative).ok().and_then(|here| in_mount(&here))
-        && let Ok(local) = relative.symlink_metadata()
-        && let Some(Ino(found)) = inode(tree, path).await?
-        && (local.ino() != found || here != *path)
-    {
-        return Err(ExitError::usage(format!(
-            "{} may mean {path}, or the file in the working directory: give its whole path from the root of the tree",
-            relative.display()
-        )));
-    }
-    Ok(())
-}
-
-/// For the paths of a subcommand that has failed. Nobody should think that a file is gone, because its path was given
-/// through a mount.
-pub fn hint(paths: &[TreePath]) -> Option<String> {
-    let meant = paths.iter().filter_map(|path| in_mount(path.as_ref()).filter(|meant| meant != path));
-    let meant: Vec<String> = meant.map(|meant| meant.to_string()).collect();
-    (!meant.is_empty()).then(|| format!("did you mean {}?", meant.join(" and ")))
-}
-
-/// What follows the mount point in a path of this machine, if it leads into a mount of keelfs.
-pub fn in_mount(local: &Path) -> Option<TreePath> {
-    let mount = table::mounts().into_iter().rfind(|entry| entry.is_ours() && local.starts_with(&entry.path))?;
-    TreePath::from_root(local.strip_prefix(mount.path).ok()?.as_os_str().as_bytes()).ok()
 }
 
 /// The path with all its symbolic links followed.
@@ -111,7 +75,7 @@ pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> Exi
 }
 
 /// `None`: the path leads to no file. A check must not pass because the cluster has not answered.
-async fn inode(tree: &Client, path: &TreePath) -> ExitResult<Option<Ino>> {
+pub async fn inode(tree: &Client, path: &TreePath) -> ExitResult<Option<Ino>> {
     match tree.resolve(path).await {
         Ok(found) => Ok(Some(found.ino)),
         Err(Failure::Refused(_)) => Ok(None),

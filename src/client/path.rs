@@ -15,10 +15,17 @@ pub struct TreePath(Vec<u8>, Spelling);
 /// How a user has written a path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spelling {
-    pub is_relative: bool,
     /// It ends with a slash or a dot.
     pub is_directory: bool,
     pub ends_with_dot: bool,
+}
+
+impl Spelling {
+    pub fn of(path: &[u8]) -> Spelling {
+        let last = path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty());
+        let ends_with_dot = matches!(last, Some(b"." | b".."));
+        Spelling { is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot }
+    }
 }
 
 impl PartialEq for TreePath {
@@ -33,20 +40,15 @@ impl TreePath {
         if parts.contains(&&b".."[..]) {
             return Err(invalid("a path in the tree cannot contain '..': give the full path from the tree's root"));
         }
-        let ends_with_dot = path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty()) == Some(b".");
-        let spelling =
-            Spelling { is_relative: false, is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot };
-        let whole = TreePath([b"/", parts.join(&b'/').as_slice()].concat(), spelling);
         if !path.starts_with(b"/") {
-            return Err(invalid(format!("paths begin at the root of the tree, not at the mount point: use {whole}")));
+            return Err(invalid("a path of the tree begins with a slash, and does not contain the mount point"));
         }
-        Ok(whole)
+        Ok(TreePath([b"/", parts.join(&b'/').as_slice()].concat(), Spelling::of(path)))
     }
 
-    /// The same, but the first slash is optional.
-    pub fn from_root(path: &[u8]) -> Result<TreePath> {
-        let TreePath(whole, spelling) = TreePath::new(&[b"/", path].concat())?;
-        Ok(TreePath(whole, Spelling { is_relative: !path.starts_with(b"/"), ..spelling }))
+    /// This path, with the slash or dot at the end of what a user has typed for it.
+    pub fn spelled_as(self, typed: &[u8]) -> TreePath {
+        TreePath(self.0, Spelling::of(typed))
     }
 
     pub fn spelling(&self) -> Spelling {
@@ -125,7 +127,7 @@ mod tests {
         assert_eq!(split(b"/a/b"), Some((b"/a".to_vec(), b"b".to_vec())));
         assert_eq!(split(b"/\xff"), Some((b"/".to_vec(), b"\xff".to_vec())));
         assert_eq!(split(b"/"), None);
-        for (given, advice) in [(&b"a"[..], "use /a"), (b"./a/b", "use /a/b"), (b"", "use /"), (b"/a/../b", "'..'")] {
+        for (given, advice) in [(&b"a"[..], "with a slash"), (b"", "with a slash"), (b"/a/../b", "'..'")] {
             let refused = TreePath::new(given).unwrap_err().to_string();
             assert!(refused.contains(advice), "{refused}");
         }

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | 1 | `error` `console` | errors with an exit code; warnings and progress |
 //! | 2 | `process` `settings` | this process, its log and its children; the files that describe the machine's node |
-//! | 3 | `remote` `lock` | the connection to a cluster; the command that `keelfs lock` supervises |
+//! | 3 | `remote` `lock` `mounted_path` | the connection to a cluster; the command that `keelfs lock` supervises; where a local path is in a cluster |
 //! | 4 | `host` `files` | fstab, units, containers, and the processes that use a mount; updating and syncing files through a mount |
 //! | 5 | `mount` `keys` | mount points, and the process of a mount; the authority and its invitations |
 //! | 6 | `node` `cluster` | how the machine's node joins and runs; a whole cluster on this machine |
@@ -23,6 +23,7 @@ pub mod host;
 pub mod keys;
 pub mod lock;
 pub mod mount;
+pub mod mounted_path;
 pub mod node;
 pub mod process;
 pub mod remote;

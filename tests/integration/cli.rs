@@ -81,7 +81,7 @@ fn invalid_arguments_are_usage_errors() {
     let dir = tempfile::tempdir().unwrap();
     let refuse = |words: &[&str], parts: &[&str]| refused(&keelfs(dir.path(), words), 2, parts);
     refuse(&["frobnicate"], &["frobnicate"]);
-    refuse(&["read", "greeting"], &["use /greeting"]);
+    refuse(&["read", "greeting"], &["no mount of keelfs"]);
     refuse(&["read", "/greeting"], &["which cluster?", "--node", "--dir"]);
     refuse(&["ttl", "/greeting", "1e9y"], &["30s"]);
     refuse(&["status", "--timeout", "5 parsecs"], &["30s"]);

@@ -1,5 +1,6 @@
 //! The arguments of `backup`, `restore` and `verify`.
 
+use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
 use crate::client::TreePath;
 use clap::Args;
@@ -12,7 +13,7 @@ use std::str::FromStr;
 pub struct BackupArgs {
     /// The directory to save
     #[arg(default_value = "/")]
-    pub path: TreePath,
+    pub path: GivenPath,
     /// Write the archive to this file. It appears once it is complete, and only its owner can read it. A name that
     /// ends in .gz, .zst or .xz compresses it [default: standard output]
     #[arg(long, value_name = "FILE")]
@@ -59,7 +60,7 @@ pub struct RestoreArgs {
     /// directory of nightly backups, the newest one is restored
     pub archive: PathBuf,
     /// The directory that becomes the top of the archive. It is created if it does not exist [default: /]
-    pub path: Option<TreePath>,
+    pub path: Option<GivenPath>,
     /// Apply this incremental backup (`backup --since`) afterwards; repeat it for each further one, in order
     #[arg(long, value_name = "FILE")]
     pub then: Vec<PathBuf>,

@@ -1,8 +1,8 @@
 //! The arguments of `lock`, `watch` and `txn`.
 
+use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
 use super::values::duration;
-use crate::client::TreePath;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use std::ffi::{OsStr, OsString};
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub struct LockArgs {
-    /// The file to lock, from the root of the tree; created if it is missing
-    pub path: TreePath,
+    /// The file to lock; created if it is missing
+    pub path: GivenPath,
     /// Exclude only exclusive locks
     #[arg(long)]
     pub shared: bool,
@@ -25,7 +25,7 @@ pub struct LockArgs {
     pub ttl: Duration,
     /// Create this file of the tree with this content, for as long as the lock is held
     #[arg(long, value_name = "FILE=VALUE", value_parser = OsStringValueParser::new().try_map(|text| pair(&text)))]
-    pub publish: Vec<(TreePath, OsString)>,
+    pub publish: Vec<(GivenPath, OsString)>,
     #[command(flatten)]
     pub remote: RemoteArgs,
     /// The program and its arguments; no shell reads them
@@ -35,8 +35,8 @@ pub struct LockArgs {
 
 #[derive(Debug, Args)]
 pub struct WatchArgs {
-    /// A directory or a file, from the root of the tree; it need not exist
-    pub path: TreePath,
+    /// A directory or a file; it need not exist
+    pub path: GivenPath,
     /// Begin after the entry with this index; exit code 7 if its history is gone
     #[arg(long, value_name = "INDEX")]
     pub since: Option<u64>,
@@ -63,13 +63,33 @@ pub struct TxnArgs {
 pub struct TxnItems(pub Vec<TxnItem>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TxnItem {
-    IfVersion(TreePath, u64),
-    IfToken(TreePath, u64),
-    Write(TreePath, PathBuf),
-    Rename(TreePath, TreePath),
-    Remove(TreePath),
-    Read(TreePath, PathBuf),
+pub enum TxnItem<P = GivenPath> {
+    IfVersion(P, u64),
+    IfToken(P, u64),
+    Write(P, PathBuf),
+    Rename(P, P),
+    Remove(P),
+    Read(P, PathBuf),
+}
+
+impl<P> TxnItem<P> {
+    pub fn map<Q>(self, mut change: impl FnMut(P) -> Q) -> TxnItem<Q> {
+        match self {
+            TxnItem::IfVersion(path, version) => TxnItem::IfVersion(change(path), version),
+            TxnItem::IfToken(path, token) => TxnItem::IfToken(change(path), token),
+            TxnItem::Write(path, file) => TxnItem::Write(change(path), file),
+            TxnItem::Rename(from, to) => TxnItem::Rename(change(from), change(to)),
+            TxnItem::Remove(path) => TxnItem::Remove(change(path)),
+            TxnItem::Read(path, file) => TxnItem::Read(change(path), file),
+        }
+    }
+
+    /// In the order of [`TxnItem::map`].
+    pub fn paths(self) -> Vec<P> {
+        let mut paths = Vec::new();
+        self.map(|path| paths.push(path));
+        paths
+    }
 }
 
 type Parse = fn(&OsStr) -> Result<TxnItem, String>;
@@ -89,9 +109,11 @@ const TXN_OPTIONS: [(&str, &str, &str, Parse); 6] = [
         |text| pair(text).map(|(path, file)| TxnItem::Write(path, file.into())),
     ),
     ("mv", "FROM=TO", "Rename, and replace what is at TO", |text| {
-        pair(text).and_then(|(from, to)| Ok(TxnItem::Rename(from, from_root(to.as_bytes())?)))
+        pair(text).and_then(|(from, to)| Ok(TxnItem::Rename(from, GivenPath::with_optional_slash(to.as_bytes())?)))
     }),
-    ("rm", "PATH", "Remove a file or an empty directory", |text| from_root(text.as_bytes()).map(TxnItem::Remove)),
+    ("rm", "PATH", "Remove a file or an empty directory", |text| {
+        GivenPath::with_optional_slash(text.as_bytes()).map(TxnItem::Remove)
+    }),
     ("read", "PATH=FILE", "Instead of changing files: copy PATH to a local file, and print its version", |text| {
         pair(text).map(|(path, file)| TxnItem::Read(path, file.into()))
     }),
@@ -127,12 +149,12 @@ impl FromArgMatches for TxnItems {
 }
 
 /// `PATH=VALUE`, split at the first `=` without a backslash before it.
-fn pair(text: &OsStr) -> Result<(TreePath, OsString), String> {
+fn pair(text: &OsStr) -> Result<(GivenPath, OsString), String> {
     let (mut path, mut rest) = (Vec::new(), text.as_bytes());
     loop {
         rest = match rest {
             [] => return Err("expected a path of the tree, then =, then a value".into()),
-            [b'=', value @ ..] => return Ok((from_root(&path)?, OsStr::from_bytes(value).into())),
+            [b'=', value @ ..] => return Ok((GivenPath::with_optional_slash(&path)?, OsStr::from_bytes(value).into())),
             [b'\\', byte @ b'=', more @ ..] | [byte, more @ ..] => {
                 path.push(*byte);
                 more
@@ -141,12 +163,8 @@ fn pair(text: &OsStr) -> Result<(TreePath, OsString), String> {
     }
 }
 
-fn numbered(text: &OsStr) -> Result<(TreePath, u64), String> {
+fn numbered(text: &OsStr) -> Result<(GivenPath, u64), String> {
     let (path, value) = pair(text)?;
     let number = value.to_str().and_then(|digits| digits.trim().parse().ok());
     Ok((path, number.ok_or_else(|| format!("{value:?} is not a number"))?))
-}
-
-fn from_root(path: &[u8]) -> Result<TreePath, String> {
-    TreePath::from_root(path).map_err(|why| why.to_string())
 }

@@ -1,15 +1,15 @@
 //! The arguments of the subcommands on files.
 
+use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
 use crate::cli::args::values::Ttl;
-use crate::client::TreePath;
 use clap::Args;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub struct PathArgs {
-    /// Path from the root of the tree: /dir/name
-    pub path: TreePath,
+    /// /dir/name from the root of the tree, or a relative path into a mount
+    pub path: GivenPath,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
@@ -37,10 +37,10 @@ pub struct RmArgs {
 
 #[derive(Debug, Args)]
 pub struct MvArgs {
-    /// The present path from the root of the tree
-    pub from: TreePath,
+    /// The present path
+    pub from: GivenPath,
     /// The new path, or a directory to move it into. With a slash at its end, it must be a directory
-    pub to: TreePath,
+    pub to: GivenPath,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
@@ -56,16 +56,16 @@ pub struct StatArgs {
 
 #[derive(Debug, Args)]
 pub struct WriteArgs {
-    /// Path from the root of the tree: /dir/name
-    pub path: TreePath,
+    /// /dir/name from the root of the tree, or a relative path into a mount
+    pub path: GivenPath,
     #[command(flatten)]
     pub content: ContentArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct CasArgs {
-    /// Path from the root of the tree: /dir/name
-    pub path: TreePath,
+    /// /dir/name from the root of the tree, or a relative path into a mount
+    pub path: GivenPath,
     /// The version that the file must have; 0: the file must not exist
     pub version: u64,
     #[command(flatten)]

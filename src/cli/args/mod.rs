@@ -9,6 +9,7 @@ mod coordinate;
 pub mod copy_path;
 mod cp;
 mod files;
+mod given_path;
 pub mod groups;
 mod keys;
 mod member;
@@ -22,7 +23,6 @@ mod setup;
 mod snapshot;
 mod systemd;
 mod top;
-pub mod tree_paths;
 pub mod values;
 
 pub use backup::*;
@@ -31,6 +31,7 @@ pub use cluster::*;
 pub use coordinate::*;
 pub use cp::*;
 pub use files::*;
+pub use given_path::*;
 pub use keys::*;
 pub use member::*;
 pub use mount::*;
@@ -44,7 +45,6 @@ pub use snapshot::*;
 pub use systemd::*;
 pub use top::*;
 
-use crate::client::TreePath;
 use clap::{Args, Parser};
 use std::path::PathBuf;
 
@@ -285,8 +285,8 @@ pub enum Subcommand {
     #[command(
         after_help = "The changes are made in the given order: all of them, or none. If a check fails, the exit code is 3. Paths \
         begin at the root of the tree; write \\= for a = in a path before the =.\n\n\
-        Examples:\n  keelfs txn --if tls.pem=912 --write tls.pem=new.pem --write tls.key=new.key\n  \
-        keelfs txn --read tls.pem=/etc/ssl/tls.pem --read tls.key=/etc/ssl/tls.key"
+        Examples:\n  keelfs txn --if /tls.pem=912 --write /tls.pem=new.pem --write /tls.key=new.key\n  \
+        keelfs txn --read /tls.pem=/etc/ssl/tls.pem --read /tls.key=/etc/ssl/tls.key"
     )]
     Txn(TxnArgs),
     /// Run the command of `keelfs lock`; only that starts this
@@ -369,8 +369,8 @@ pub struct LogArgs {
 
 #[derive(Debug, Args)]
 pub struct LocksArgs {
-    /// A directory or a file, from the root of the tree [default: all locks]
-    pub path: Option<TreePath>,
+    /// A directory or a file [default: all locks]
+    pub path: Option<GivenPath>,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }

@@ -1,14 +1,14 @@
 //! The arguments of `keelfs quota`.
 
+use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
-use crate::client::TreePath;
 use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct QuotaArgs {
-    /// Path from the root of the tree: /dir/name
+    /// /dir/name from the root of the tree, or a relative path into a mount
     #[arg(default_value = "/")]
-    pub path: TreePath,
+    pub path: GivenPath,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }

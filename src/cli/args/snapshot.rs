@@ -1,8 +1,8 @@
 //! The arguments of `snapshot`.
 
+use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
 use super::values;
-use crate::client::TreePath;
 use clap::{ArgGroup, Args};
 use std::time::Duration;
 
@@ -60,11 +60,11 @@ pub struct DiffArgs {
 pub struct SnapshotRestoreArgs {
     #[command(flatten)]
     pub snapshot: SnapshotArgs,
-    /// Path from the root of the tree, as it was then
-    pub path: TreePath,
+    /// The path as it was then: from the root of the tree, or a relative path into a mount
+    pub path: GivenPath,
     /// Restore it to this path instead
     #[arg(long, value_name = "PATH")]
-    pub to: Option<TreePath>,
+    pub to: Option<GivenPath>,
     /// Delete or replace what has changed since
     #[arg(long)]
     pub replace: bool,

@@ -8,6 +8,7 @@ mod stop;
 
 use crate::cli::args::values::SignalName;
 use crate::cli::args::{ClusterCommand, KillArgs, RestartArgs};
+use crate::cli::find;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
 use crate::machine::cluster::directory::{ClusterDir, NodeConfig, Which};
@@ -36,7 +37,7 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
 
 /// `keelfs cluster kill`
 fn kill(args: KillArgs, output: Output) -> ExitResult {
-    let cluster = ClusterDir::load(&args.at.dir)?;
+    let cluster = find::trial_cluster(&args.at.dir)?;
     let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
@@ -63,7 +64,7 @@ fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalNam
 
 /// `keelfs cluster restart`
 fn restart(args: RestartArgs, output: Output) -> ExitResult {
-    let cluster = ClusterDir::load(&args.at.dir)?;
+    let cluster = find::trial_cluster(&args.at.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
     let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
     let chosen = cluster.chosen(&args.which, leader)?;

@@ -1,9 +1,9 @@
 //! `keelfs cluster status`
 
 use crate::cli::args::DirArgs;
+use crate::cli::find;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::machine::cluster::directory::ClusterDir;
 use crate::machine::cluster::status::{report, restart_advice};
 use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
@@ -11,7 +11,7 @@ use crate::monitor::health::leader;
 
 /// `keelfs cluster status`
 pub fn status(args: DirArgs, output: Output) -> ExitResult {
-    let cluster = ClusterDir::load(&args.dir)?;
+    let cluster = find::trial_cluster(&args.dir)?;
     let reports = report(&cluster)?;
     output.show(&reports, || table(&reports))?;
     if leader(&reports).is_none() {

@@ -1,6 +1,7 @@
 //! `keelfs cluster stop` and `keelfs cluster destroy`.
 
 use crate::cli::args::{DestroyArgs, DirArgs};
+use crate::cli::find;
 use crate::cli::output::{self, Output};
 use crate::machine::cluster::directory::ClusterDir;
 use crate::machine::cluster::stop::{end_mounts, end_nodes, remove_cluster};
@@ -9,7 +10,7 @@ use serde_json::json;
 
 /// `keelfs cluster stop`
 pub fn stop(args: DirArgs, output: Output) -> ExitResult {
-    let cluster = ClusterDir::load(&args.dir)?;
+    let cluster = find::trial_cluster(&args.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
     let all: Vec<_> = cluster.config.nodes.iter().collect();
     end_mounts(&cluster)?;

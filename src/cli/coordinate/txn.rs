@@ -3,7 +3,7 @@
 use super::watch::escaped;
 use crate::cli::args::{TxnArgs, TxnItem};
 use crate::cli::output::{Output, with_path};
-use crate::cli::{find, modes, paths};
+use crate::cli::{modes, paths, resolve};
 use crate::client::{Client, Transaction, TreePath};
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::machine::error::{Context, ExitError, ExitResult};
@@ -20,7 +20,9 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     if items.iter().filter(|item| matches!(item, TxnItem::Write(_, file) if file == Path::new("-"))).count() > 1 {
         return Err(ExitError::usage("standard input can be the content of only one file: name a file for the others"));
     }
-    let remote = find::cluster(&args.remote)?;
+    let given: Vec<_> = items.iter().cloned().flat_map(TxnItem::paths).collect();
+    let (remote, mut paths) = resolve::all(&args.remote, &given).await?;
+    let items: Vec<_> = items.into_iter().map(|item| item.map(|_| paths.remove(0))).collect();
     let (mut transaction, mut targets, mut reads) = (Transaction::new(), Vec::new(), Vec::new());
     let mut bytes_left = TRANSACTION_BYTES_MAX;
     for item in items.clone() {
@@ -63,7 +65,7 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     remote.with_tree(run).await
 }
 
-async fn check_paths(tree: &Client, items: &[TxnItem]) -> ExitResult {
+async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     for item in items {
         match item {
             TxnItem::IfVersion(path, _)

@@ -2,11 +2,12 @@
 
 use crate::cli::args::WatchArgs;
 use crate::cli::output::{self, Output};
-use crate::cli::{find, paths};
+use crate::cli::{hints, resolve};
 use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
 use crate::machine::console::{self, warn};
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::lock::supervisor::listen;
+use crate::machine::remote::Remote;
 use crate::text::printable;
 use rustix::process::Signal;
 use serde_json::json;
@@ -32,12 +33,13 @@ pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
         None if args.initial => WatchOptions::new().initial(),
         None => WatchOptions::new(),
     };
+    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     let watch = async |tree: &Client| {
-        let mut watcher = tree.watch(&args.path, options).await?;
+        let mut watcher = tree.watch(path, options).await?;
         // Without a majority, events are worth waiting for, and a hint is not.
-        let _ = timeout(HINT_TIME, warn_if_silent(tree, &args)).await;
+        let _ = timeout(HINT_TIME, warn_if_silent(remote, tree, path, args.since)).await;
         if let Some(command) = &args.exec {
-            return execute(tree, watcher, &args, (command, output)).await;
+            return execute(tree, watcher, (&args, path), (command, output)).await;
         }
         let mut reader_ended = std::pin::pin!(output::reader_ended());
         loop {
@@ -50,20 +52,20 @@ pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
             }
         }
     };
-    find::cluster(&args.remote)?.with_all_nodes(watch).await
+    remote.with_all_nodes(watch).await
 }
 
 /// A path that does not exist may be watched, so a wrong one is no error.
-async fn warn_if_silent(tree: &Client, WatchArgs { path, since, .. }: &WatchArgs) {
+async fn warn_if_silent(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
     match tree.real_path(path).await {
         Ok(real) if real != *path => warn(&format!(
             "{path} leads through a symbolic link, and events do not follow links; for the changes there, watch {real}"
         )),
         Err(error) if error.kind() == ErrorKind::WrongKind => warn(&format!("{path} gets no events of files: {error}")),
         _ if tree.find(path).await != Ok(None) => {}
-        _ => match paths::in_mount(path.as_ref()) {
-            Some(meant) => warn(&format!(
-                "{path} does not exist: paths begin at the root of the tree, not of this machine; did you mean {meant}?"
+        _ => match hints::for_path(remote, path).await {
+            Some(hint) => warn(&format!(
+                "{path} does not exist: paths begin at the root of the tree, not of this machine; {hint}"
             )),
             None if since.is_some() => {}
             None => warn(&format!("{path} does not exist yet; waiting for it")),
@@ -91,14 +93,14 @@ async fn next(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
 async fn execute(
     tree: &Client,
     mut watcher: Watcher,
-    args: &WatchArgs,
+    (args, path): (&WatchArgs, &TreePath),
     (command, output): (&OsStr, Output),
 ) -> ExitResult {
     // Something may have changed before the start.
     let mut events = match args.since {
         Some(_) => next(&mut watcher).await?,
         None if args.initial => watcher.take_initial(),
-        None => vec![rescan(&watcher, &args.path)],
+        None => vec![rescan(&watcher, path)],
     };
     // The command may complete, so that it does not overlap with that of the next watcher.
     let mut terminated = listen(Signal::TERM)?;
@@ -110,8 +112,8 @@ async fn execute(
         };
         events = match next {
             Err(error) if matches!(error.kind(), ErrorKind::HistoryGone { .. }) => {
-                watcher = tree.watch(&args.path, WatchOptions::new()).await?;
-                vec![rescan(&watcher, &args.path)]
+                watcher = tree.watch(path, WatchOptions::new()).await?;
+                vec![rescan(&watcher, path)]
             }
             events => events?,
         };

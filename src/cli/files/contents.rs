@@ -1,9 +1,9 @@
 //! `keelfs read`, `keelfs write` and `keelfs cas`.
 
 use super::input::Input;
-use crate::cli::args::{CasArgs, ContentArgs, ReadArgs, WriteArgs};
+use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
-use crate::cli::{find, modes, paths};
+use crate::cli::{modes, paths, resolve};
 use crate::client::{Client, ErrorKind, TreePath, WriteOptions};
 use crate::machine::console;
 use crate::machine::error::{Exit, ExitError, ExitResult};
@@ -15,11 +15,12 @@ const JSON_BYTES_MAX: u64 = 64 << 20;
 
 /// `keelfs read`
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
+    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     let print = async |client: &Client| {
         let client = &paths::tree(client, snapshot).await?;
-        if output.json { print_json(client, &args.path, output).await } else { print(client, &args.path).await }
+        if output.json { print_json(client, path, output).await } else { print(client, path).await }
     };
-    find::cluster(&args.remote)?.with_tree(print).await
+    remote.with_tree(print).await
 }
 
 async fn print(client: &Client, path: &TreePath) -> ExitResult {
@@ -54,8 +55,9 @@ pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, Some(args.version), output).await
 }
 
-async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
-    let (remote, input) = (find::cluster(&args.remote)?, Input::open(&args.file)?);
+async fn put(path: &GivenPath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
+    let (remote, path) = &resolve::path(&args.remote, path).await?;
+    let input = Input::open(&args.file)?;
     let options = WriteOptions::new();
     let options = args.ttl.map_or(options, |ttl| options.ttl(Duration::from_nanos(ttl.ns)));
     let options = version.map_or(options, |version| options.if_version(version));

@@ -3,7 +3,7 @@
 use super::stat::kind;
 use crate::cli::args::{MvArgs, PathArgs, ReadArgs, RmArgs};
 use crate::cli::output::{Output, for_stdout, with_path};
-use crate::cli::{find, paths};
+use crate::cli::{paths, resolve};
 use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
 use crate::machine::error::{ExitError, ExitResult};
 use serde_json::json;
@@ -11,12 +11,13 @@ use std::os::unix::ffi::OsStrExt;
 
 /// `keelfs ls`
 pub async fn ls(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
-    let client = &paths::tree(&find::cluster(&args.remote)?.tree().await?, snapshot).await?;
-    let entries = list(client, &paths::followed_above(client, "list", &args.path).await?).await?;
+    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    let client = &paths::tree(&remote.tree().await?, snapshot).await?;
+    let entries = list(client, &paths::followed_above(client, "list", path).await?).await?;
     if output.json {
         let object = |(name, file): &(Vec<u8>, Metadata)| {
             let object = json!({ "kind": kind(file.kind()), "size": file.size(), "version": file.version() });
-            with_path(&args.path.join(name), object)
+            with_path(&path.join(name), object)
         };
         return output.show(&entries.iter().map(object).collect::<Vec<_>>(), String::new);
     }
@@ -35,19 +36,20 @@ async fn list(client: &Client, path: &TreePath) -> Result<Vec<(Vec<u8>, Metadata
 
 /// `keelfs mkdir`
 pub async fn mkdir(args: PathArgs, output: Output) -> ExitResult {
-    find::cluster(&args.remote)?.with_tree(async |client| Ok(client.create_dir(&args.path).await?)).await?;
-    confirm(output, &args.path, "created")
+    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    remote.with_tree(async |client| Ok(client.create_dir(path).await?)).await?;
+    confirm(output, path, "created")
 }
 
 /// `keelfs mv`
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
-    let to = find::cluster(&args.remote)?.with_tree(async |client| rename(client, &args).await).await?;
+    let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
+    let to = remote.with_tree(async |client| rename(client, &paths[0], &paths[1]).await).await?;
     confirm(output, &to, "moved")
 }
 
 /// As mv(1): into the target, if that is a directory. Returns the new path.
-async fn rename(client: &Client, args: &MvArgs) -> ExitResult<TreePath> {
-    let (from, named) = (&args.from, &args.to);
+async fn rename(client: &Client, from: &TreePath, named: &TreePath) -> ExitResult<TreePath> {
     paths::check_source(client, from).await?;
     let leads_to_directory = async |path| {
         async { client.metadata(client.real_path(path).await?).await }.await.is_ok_and(|found| found.is_dir())
@@ -69,26 +71,27 @@ async fn rename(client: &Client, args: &MvArgs) -> ExitResult<TreePath> {
 
 /// `keelfs rm`
 pub async fn rm(args: RmArgs, output: Output) -> ExitResult {
+    let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let remove = async |client: &Client| {
-        paths::check_source(client, &args.at.path).await?;
-        Ok(remove(client, &args).await?)
+        paths::check_source(client, path).await?;
+        Ok(remove(client, path, &args).await?)
     };
-    find::cluster(&args.at.remote)?.with_tree(remove).await?;
-    confirm(output, &args.at.path, "removed")
+    remote.with_tree(remove).await?;
+    confirm(output, path, "removed")
 }
 
-async fn remove(client: &Client, RmArgs { at, recursive, directory }: &RmArgs) -> Result<(), Error> {
+async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory, .. }: &RmArgs) -> Result<(), Error> {
     if *recursive {
-        return client.remove_all(&at.path).await;
+        return client.remove_all(path).await;
     }
-    match client.remove_file(&at.path).await {
-        Err(error) if error.kind() == ErrorKind::IsADirectory && *directory => client.remove_dir(&at.path).await,
+    match client.remove_file(path).await {
+        Err(error) if error.kind() == ErrorKind::IsADirectory && *directory => client.remove_dir(path).await,
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             Err(error.and("use --directory to remove an empty directory"))
         }
         // A key that may only read is told first that there is nothing to remove.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            Err(client.metadata(&at.path).await.err().unwrap_or(error).during("remove", &at.path))
+            Err(client.metadata(path).await.err().unwrap_or(error).during("remove", path))
         }
         removed => removed,
     }

@@ -1,8 +1,8 @@
 //! `keelfs quota`: the quotas in a part of the tree, and how much of them is used.
 
 use crate::cli::args::QuotaArgs;
-use crate::cli::find;
 use crate::cli::output::{self, Output, columns, for_stdout};
+use crate::cli::resolve;
 use crate::client::{Client, TreePath};
 use crate::fs::{Ino, QuotaUse, Refusal};
 use crate::machine::error::{ExitError, ExitResult};
@@ -11,12 +11,13 @@ use crate::text::size;
 use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
-    let found = all(&find::cluster(&args.remote)?.tree().await?, &args.path).await;
-    let mut quotas = found.map_err(|failure| failed(&args.path, &failure))?;
+    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    let found = all(&remote.tree().await?, path).await;
+    let mut quotas = found.map_err(|failure| failed(path, &failure))?;
     quotas.sort_by(|a, b| a.path.cmp(&b.path));
     output.show(&quotas.iter().map(object).collect::<Vec<_>>(), || {
         if quotas.is_empty() {
-            format!("no quotas at {} or below", for_stdout(args.path.as_bytes()))
+            format!("no quotas at {} or below", for_stdout(path.as_bytes()))
         } else {
             columns(["PATH", "USED", "OF", "FILES", "OF"], quotas.iter().map(row).collect())
         }

@@ -4,7 +4,7 @@ use super::restore::report;
 use super::stat::{kind, rfc3339};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
 use crate::cli::output::{self, Output, columns, duration, for_stdout, with_path};
-use crate::cli::{find, paths};
+use crate::cli::{paths, resolve};
 use crate::client::{
     Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, SNAPSHOTS_RISK, Schedule,
     Snapshot, TreePath,
@@ -30,6 +30,11 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         Schedule(args) => &args.remote,
         Limit(args) => &args.remote,
     };
+    let given = match &subcommand {
+        Restore(args) => [&args.path].into_iter().chain(&args.to).collect(),
+        _ => Vec::new(),
+    };
+    let (remote, paths) = resolve::all(remote, given).await?;
     let work = async |tree: &Client| match &subcommand {
         Create(args) => {
             let index = with_first_warning(tree, tree.create_snapshot(&args.name)).await?;
@@ -41,7 +46,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         }
         List(_) => list(tree, output).await,
         Diff(args) => diff(tree, args, output).await,
-        Restore(args) => Box::pin(restore(tree, args, output)).await,
+        Restore(args) => Box::pin(restore(tree, args, (&paths[0], paths.get(1)), output)).await,
         Schedule(args) => schedule(tree, args, output).await,
         Limit(args) => {
             if let Some(bytes) = args.size {
@@ -51,7 +56,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
             output.show(&json!({ "memory_bytes_max": bytes }), || size(bytes))
         }
     };
-    find::cluster(remote)?.with_tree(work).await
+    remote.with_tree(work).await
 }
 
 /// Make a change that leads to a snapshot. If there is none yet, warn if users other than root can read it.
@@ -142,13 +147,18 @@ fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>)
     (change, [&difference.path].into_iter().chain(from).map(|path| Path::as_os_str(path).as_bytes()))
 }
 
-async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> ExitResult {
+async fn restore(
+    tree: &Client,
+    args: &SnapshotRestoreArgs,
+    (path, elsewhere): (&TreePath, Option<&TreePath>),
+    output: Output,
+) -> ExitResult {
     let snapshot = tree.snapshot(&args.snapshot.name).await?;
-    let (from, to) = &restored_paths(&snapshot.client, tree, args).await?;
+    let (from, to) = &restored_paths(&snapshot.client, tree, path, elsewhere).await?;
     let source = snapshot.metadata(from).await.ok().map(|found| found.kind());
     if source.is_some_and(|kind| kind != FileKind::Directory) {
-        paths::check_file(&snapshot.client, &args.path).await?;
-        paths::check_file(tree, args.to.as_ref().unwrap_or(&args.path)).await?;
+        paths::check_file(&snapshot.client, path).await?;
+        paths::check_file(tree, elsewhere.unwrap_or(path)).await?;
     }
     let restore = snapshot.prepare_restore((from, to), Existing::of(args.replace, args.missing), &FLAGS).await?;
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
@@ -195,13 +205,18 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> E
 
 /// The path in the snapshot, and that in the live tree. Links are followed as by `read` and `history`, unless the link
 /// itself is what has changed.
-async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs) -> ExitResult<(TreePath, TreePath)> {
-    let failed = |error: Error| error.during("restore", &args.path);
-    let target = old.target_or_link(&args.path).await.map_err(failed)?;
-    if let Some(to) = &args.to {
+async fn restored_paths(
+    old: &Client,
+    live: &Client,
+    path: &TreePath,
+    to: Option<&TreePath>,
+) -> ExitResult<(TreePath, TreePath)> {
+    let failed = |error: Error| error.during("restore", path);
+    let target = old.target_or_link(path).await.map_err(failed)?;
+    if let Some(to) = to {
         return Ok((target, paths::followed_above(live, "restore", to).await?));
     }
-    let link = paths::followed_above(old, "restore", &args.path).await?;
+    let link = paths::followed_above(old, "restore", path).await?;
     let restored = match live.real_path(&link).await {
         Ok(now) if now == target => target,
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(failed(error).into()),
@@ -229,8 +244,9 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitRes
 
 /// `keelfs history`
 pub async fn history(args: PathArgs, output: Output) -> ExitResult {
-    let tree = find::cluster(&args.remote)?.tree().await?;
-    let all = tree.versions(args.path.as_ref(), true).await?;
+    let (remote, path) = resolve::path(&args.remote, &args.path).await?;
+    let tree = remote.tree().await?;
+    let all = tree.versions(path.as_ref(), true).await?;
     let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         json!({
             "version": file.version(), "size": file.size(), "mtime": rfc3339(file.0.mtime), "kind": kind(file.kind()),

@@ -3,7 +3,7 @@
 use super::contents::show_version;
 use crate::cli::args::StatArgs;
 use crate::cli::output::{self, Output, with_path};
-use crate::cli::{find, paths};
+use crate::cli::{paths, resolve};
 use crate::client::TreePath;
 use crate::fs::{Attributes, FileKind, Timestamp};
 use crate::machine::error::{ExitError, ExitResult};
@@ -11,7 +11,8 @@ use serde_json::json;
 
 /// `keelfs stat`
 pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
-    let (client, path) = (&find::cluster(&args.at.remote)?.tree().await?, &args.at.path);
+    let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
+    let client = &remote.tree().await?;
     let real = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
         return show_version(output, path, client.metadata(real).await?.version());

@@ -2,15 +2,15 @@
 
 use super::stat::kind;
 use crate::cli::args::TtlArgs;
-use crate::cli::find;
 use crate::cli::output::{self, Output, with_path};
+use crate::cli::resolve;
 use crate::client::{Client, Expiring};
 use crate::machine::error::ExitResult;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 
 pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
-    let (path, cluster) = (&args.at.path, find::cluster(&args.at.remote)?);
+    let (cluster, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     if args.recursive {
         let all = cluster.with_tree(async |client| Ok(client.expiring_below(path).await?)).await?;
         return output.show(&Vec::from_iter(all.iter().map(expiring_json)), || expiring_table(&all));

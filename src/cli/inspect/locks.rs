@@ -2,8 +2,8 @@
 
 use super::sessions::cannot_list;
 use crate::cli::args::LocksArgs;
-use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout, hex};
+use crate::cli::resolve;
 use crate::client::Client;
 use crate::fs::{Ino, LockEntry, LockMode, LockOwner, LockRange, LockStatus, LockedFile, SessionId};
 use crate::machine::error::{ExitError, ExitResult};
@@ -22,8 +22,9 @@ type SessionLabels = BTreeMap<SessionId, String>;
 
 /// `keelfs locks`
 pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
-    let tree = find::cluster(&args.remote)?.tree().await?;
-    let under = match &args.path {
+    let (remote, paths) = resolve::all(&args.remote, &args.path).await?;
+    let tree = remote.tree().await?;
+    let under = match paths.first() {
         None => Ino::ROOT,
         Some(path) => {
             let found = tree.resolve(path).await;

@@ -4,8 +4,8 @@
 //! process.
 
 use crate::cli::args::{IssueArgs, KeysCommand, key_name};
+use crate::cli::find;
 use crate::cli::output::Output;
-use crate::cli::{find, paths};
 use crate::client::TreePath;
 use crate::limits::KEY_PATH_BYTES_MAX;
 use crate::machine::console::{shell_word, warn};
@@ -13,6 +13,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::keys::authority::record;
 use crate::machine::keys::invite::announce;
 use crate::machine::keys::revoke::how_to_install;
+use crate::machine::mounted_path::MountedPath;
 use crate::machine::process::runtime::block_on;
 use crate::machine::settings::AUTHORITY;
 use crate::machine::settings::local::is_same;
@@ -91,8 +92,10 @@ fn name_of(dir: &Path) -> String {
 /// `None`: the client may use everything.
 pub fn limit(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
     // The directory may be created later, so a wrong path causes no error.
-    if let Some(hint) = path.and_then(|path| paths::hint(std::slice::from_ref(path))) {
-        warn(&format!("--path begins at the root of the tree, not of this machine; {hint}"));
+    if let Some(meant) =
+        path.and_then(|path| MountedPath::if_known(path.as_ref())?.whole().filter(|meant| meant != path))
+    {
+        warn(&format!("--path begins at the root of the tree, not of this machine; did you mean {meant}?"));
     }
     let path = path.map_or(&b"/"[..], TreePath::as_bytes).to_vec();
     if path.len() > KEY_PATH_BYTES_MAX {

@@ -91,6 +91,11 @@ impl ClusterDir {
         }
     }
 
+    /// Whether the user of this process has created the cluster.
+    pub fn is_own(&self) -> bool {
+        rustix::fs::stat(self.config_file()).is_ok_and(|file| file.st_uid == rustix::process::geteuid().as_raw())
+    }
+
     /// Whether there are nodes, but the file is missing or damaged.
     pub fn is_lost(dir: &Path) -> bool {
         let unusable = match fs::read(dir.join(FILE)) {

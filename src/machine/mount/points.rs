@@ -4,7 +4,7 @@
 
 use super::dead_mounts;
 use super::guard::{MountPoint, is_closed};
-use super::probe::{Health, health, within};
+use super::probe::{Health, health};
 pub use crate::fuse::Unmount;
 use crate::fuse::table::{is_automounted, mounted_at};
 use crate::fuse::{ForeignNote, try_unmount};
@@ -12,6 +12,7 @@ use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::{fstab, mounts};
 use crate::machine::process::programs;
+use crate::machine::process::within;
 use crate::timing::MOUNT_SYNC_TIMEOUT;
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};

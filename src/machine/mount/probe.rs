@@ -2,12 +2,12 @@
 
 use crate::fuse::table::{MountEntry, mounted_at};
 use crate::machine::host::mount_table::Device;
+use crate::machine::process::within;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
 use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,11 +71,4 @@ fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
     }
     // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
     Ok(stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS)?.stx_nlink)
-}
-
-/// `None`: the call has not returned in time, and continues in its thread.
-pub fn within<T: Send + 'static>(limit: Duration, call: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || _ = sender.send(call()));
-    receiver.recv_timeout(limit).ok()
 }

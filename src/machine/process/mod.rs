@@ -8,7 +8,8 @@ pub mod system_log;
 pub mod trace;
 
 use rustix::fs::Mode;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, mpsc};
+use std::time::Duration;
 
 pub fn umask() -> u32 {
     static MASK: LazyLock<u32> = LazyLock::new(|| {
@@ -17,4 +18,11 @@ pub fn umask() -> u32 {
         mask.as_raw_mode()
     });
     *MASK
+}
+
+/// `None`: the call has not returned in time, and continues in its thread.
+pub fn within<T: Send + 'static>(limit: Duration, call: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || _ = sender.send(call()));
+    receiver.recv_timeout(limit).ok()
 }

@@ -17,9 +17,9 @@ pub use job::BackupJob;
 use crate::archive::{Compression, Start};
 use crate::backup::save::Omitted;
 use crate::backup::source::Source;
-use crate::cli::args::BackupArgs;
-use crate::cli::find;
+use crate::cli::args::{BackupArgs, GivenPath};
 use crate::cli::output::{self, Output};
+use crate::cli::resolve;
 use crate::client::{Client, TreePath};
 use crate::fs::Refusal;
 use crate::machine::console;
@@ -44,18 +44,25 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
     })?;
     let destination = ArchiveTarget::open(args.to.as_deref())?;
     let (snapshot, since) = (args.snapshot.as_deref(), args.since.as_ref());
-    let job = BackupJob { path: &args.path, snapshot, since, destination: &destination, compression };
-    let (saved, disk) = match &args.data {
-        Some(data) => {
+    let root = TreePath::root();
+    let job = BackupJob { path: &root, snapshot, since, destination: &destination, compression };
+    let (saved, path, disk) = match (&args.data, args.path) {
+        (Some(data), GivenPath::Tree(path)) => {
             let disk = Disk::open(data)?;
-            (disk.save(job).await?, Some(disk))
+            (disk.save(BackupJob { path: &path, ..job }).await?, path, Some(disk))
         }
-        None => (of_cluster(&find::cluster(&args.remote)?, job).await?, None),
+        (Some(_), _) => {
+            return Err(ExitError::usage("with --data, give the directory's path from the root of the tree"));
+        }
+        (None, path) => {
+            let (remote, path) = resolve::path(&args.remote, &path).await?;
+            (of_cluster(&remote, BackupJob { path: &path, ..job }).await?, path, None)
+        }
     };
     let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
     destination.keep()?;
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
-    report(&args.path, &saved, details, is_on_stdout, output)?;
+    report(&path, &saved, details, is_on_stdout, output)?;
     disk.map_or(Ok(()), |disk| disk.conclude(&saved))
 }
 

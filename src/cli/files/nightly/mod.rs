@@ -13,12 +13,13 @@ use crate::backup::nightly::record::{self, Records};
 use crate::backup::nightly::{self, Plan};
 use crate::backup::series::Series;
 use crate::cli::args::{NightlyArgs, NightlyCommand};
+use crate::cli::find;
 use crate::cli::output::Output;
-use crate::cli::{find, paths};
 use crate::client::Client;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::manager;
+use crate::machine::mounted_path::MountedPath;
 use crate::machine::remote::Remote;
 use report::{own_name, report_to};
 use serde_json::json;
@@ -46,7 +47,7 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
         return refused("it is no directory; mount its file system, and create it");
     }
     let directory = directory.canonicalize().context(|| what.clone())?;
-    if paths::in_mount(&directory).is_some() {
+    if MountedPath::find(&directory, ANSWER_TIME).context(|| what.clone())?.is_some() {
         return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
     }
     let local = find::node_of_package()?;

@@ -10,8 +10,8 @@ mod sources;
 use crate::archive::{Item, SavedSchedule};
 use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload};
 use crate::cli::args::RestoreArgs;
-use crate::cli::find;
 use crate::cli::output::{self, Output};
+use crate::cli::resolve;
 use crate::client::{Client, Error, Existing, TreePath};
 use crate::machine::console::{self, Progress};
 use crate::machine::error::{ExitError, ExitResult};
@@ -22,9 +22,9 @@ use sources::OpenArchive;
 use std::time::Duration;
 
 pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
-    let remote = find::cluster(&args.remote)?;
+    let (remote, mut paths) = resolve::all(&args.remote, &args.path).await?;
     let sources = sources::open_all(&args)?;
-    let path = args.path.clone().unwrap_or_else(TreePath::root);
+    let path = paths.pop().unwrap_or_else(TreePath::root);
     remote.with_tree(async |tree| Box::pin(run(&remote, tree, (&args, &path), sources, output)).await).await
 }
 

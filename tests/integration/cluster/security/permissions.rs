@@ -175,7 +175,7 @@ fn commands_accept_any_file_name(cluster: &Cluster) {
     subcommand("rm", &[], path.as_os_str()).expect_success();
     assert!(!cluster.at(2).join(name).exists());
     let advice = subcommand("read", &[], OsStr::new("./a")).stderr;
-    assert!(advice.contains("use /a\n"), "{advice}");
+    assert!(advice.contains("no mount of keelfs"), "{advice}");
     println!("commands accept names that are not UTF-8");
 }
 

@@ -1,0 +1,136 @@
+//! Turns the paths in the arguments of a subcommand into one cluster, and paths of its tree.
+
+use crate::cli::args::{GivenPath, RemoteArgs};
+use crate::cli::{find, paths};
+use crate::client::TreePath;
+use crate::fs::Ino;
+use crate::machine::console::{for_stderr, shell_word, warn};
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::mounted_path::MountedPath;
+use crate::machine::remote::Remote;
+use crate::text::plain;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+
+const OTHER_WAY: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
+
+pub async fn path(args: &RemoteArgs, given: &GivenPath) -> ExitResult<(Remote, TreePath)> {
+    let (remote, mut paths) = all(args, [given]).await?;
+    Ok((remote, paths.remove(0)))
+}
+
+/// The result has a path for each given one.
+pub async fn all(
+    args: &RemoteArgs,
+    given: impl IntoIterator<Item = &GivenPath>,
+) -> ExitResult<(Remote, Vec<TreePath>)> {
+    let mut all = Vec::new();
+    for path in given {
+        all.push((path, mounted(path, args.timeout)?));
+    }
+    let are_all_local = all.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
+    let remote = match all.iter().find_map(|(_, found)| found.as_ref()) {
+        Some(found) => find::cluster_of_mount(args, &found.mount, are_all_local)?,
+        None => find::cluster(args)?,
+    };
+    let mut paths = Vec::new();
+    for path in all {
+        paths.push(match path {
+            (GivenPath::Tree(path), _) | (GivenPath::Either(path, _), None) => path.clone(),
+            (GivenPath::Either(path, typed), Some(found)) => Box::pin(either(&remote, path, typed, &found)).await?,
+            (GivenPath::Local(typed), Some(found)) => Box::pin(in_tree(&remote, typed, &found)).await?,
+            (GivenPath::Local(typed), None) => return Err(not_mounted(typed)),
+        });
+    }
+    Ok((remote, paths))
+}
+
+fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>> {
+    let (GivenPath::Local(typed) | GivenPath::Either(_, typed)) = path else { return Ok(None) };
+    let is_local = matches!(path, GivenPath::Local(_));
+    match MountedPath::find(typed, limit) {
+        Ok(None) if is_local => Err(not_mounted(typed)),
+        Ok(Some(found)) if is_local && found.mount.origin.is_none() => Err(unknown_origin(typed)),
+        Ok(found) => Ok(found),
+        Err(why) => match why.kind() {
+            ErrorKind::TimedOut | ErrorKind::NotConnected => {
+                Err(error(Exit::Unavailable, typed, &format!("{}; see `keelfs status`, or {OTHER_WAY}", plain(&why))))
+            }
+            _ if !is_local && !typed.starts_with(".") => Ok(None),
+            ErrorKind::NotFound => Err(error(Exit::NotFound, typed, &plain(&why))),
+            _ => Err(error(Exit::Failed, typed, &plain(&why))),
+        },
+    }
+}
+
+/// The path by which this client reaches a file of a mount.
+pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
+    let (Some(origin), Some(whole)) = (&found.mount.origin, found.whole()) else { return Err(unknown_origin(typed)) };
+    if remote.cluster().await?.as_u128() != origin.cluster {
+        let why = "it is on another cluster than this command uses; check --node, --dir and KEELFS_NODES";
+        return Err(error(Exit::Usage, typed, why));
+    }
+    let scope = TreePath::new(&remote.client().scope())?;
+    let in_scope =
+        |whole: TreePath| Some(TreePath::root().join(whole.as_ref().strip_prefix(&scope).ok()?.as_os_str().as_bytes()));
+    let path = in_scope(whole).ok_or_else(|| {
+        error(Exit::Failed, typed, &format!("the certificate of this command is scoped to {scope}; see --tls"))
+    })?;
+    if let Some(directory) = found.directory().and_then(in_scope) {
+        // The top of a scope always has the number of the root.
+        let is_same = |ino: Ino| [ino.0, Ino::ROOT.0].contains(&found.directory_ino) || ino == Ino::ROOT;
+        if !paths::inode(&remote.tree().await?, &directory).await?.is_some_and(is_same) {
+            let why = format!("its directory was moved or removed, or is in a snapshot; {OTHER_WAY}");
+            return Err(error(Exit::NotFound, typed, &why));
+        }
+    }
+    Ok(path.spelled_as(typed.as_os_str().as_bytes()))
+}
+
+/// A path whose first slash is optional begins at the root of the tree. But this one also leads into a mount.
+async fn either(remote: &Remote, from_root: &TreePath, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
+    let local = match in_tree(remote, typed, found).await {
+        Ok(local) if local == *from_root => return Ok(local),
+        Err(error) if error.exit == Exit::Unavailable => return Err(error),
+        local => local,
+    };
+    let parent = from_root.split().map_or_else(TreePath::root, |(parent, _)| parent);
+    match MountedPath::if_known(".".as_ref()) {
+        Some(here) if is_root(remote, &here).await => return Ok(from_root.clone()),
+        // As in `mnt/note`, where `/mnt/note` could only fail.
+        None if paths::inode(&remote.tree().await?, &parent).await?.is_none() => return local,
+        _ => {}
+    }
+    let advice = local.map_or(OTHER_WAY.into(), |local| format!("use {}", shell_word(local.to_string().as_ref())));
+    if found.exists || typed.starts_with(".") {
+        let why = format!("it may mean {from_root}, or the file in the working directory; for the latter, {advice}");
+        return Err(error(Exit::Usage, typed, &why));
+    }
+    warn(&format!("{} means {from_root}; for a file in the working directory, {advice}", shown(typed)));
+    Ok(from_root.clone())
+}
+
+async fn is_root(remote: &Remote, here: &MountedPath) -> bool {
+    match here.mount.origin {
+        Some(_) => in_tree(remote, ".".as_ref(), here).await.is_ok_and(|path| path.is_root()),
+        None => here.directory_ino == Ino::ROOT.0,
+    }
+}
+
+fn not_mounted(typed: &Path) -> ExitError {
+    error(Exit::Usage, typed, &format!("it is in no mount of keelfs; {OTHER_WAY}"))
+}
+
+fn unknown_origin(typed: &Path) -> ExitError {
+    error(Exit::Usage, typed, &format!("its mount is of an earlier release; run `keelfs remount`, or {OTHER_WAY}"))
+}
+
+fn error(exit: Exit, typed: &Path, why: &str) -> ExitError {
+    ExitError::new(exit, format!("cannot use {}: {why}", shown(typed)))
+}
+
+fn shown(path: &Path) -> String {
+    for_stderr(path.as_os_str().as_bytes())
+}
