@@ -24,14 +24,34 @@ pub struct ReadArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct LsArgs {
+    /// /dir/name from the root of the tree, or a relative path into a mount [default: in a mount ., else /]
+    pub path: Option<GivenPath>,
+    /// Show the path as it is in this snapshot
+    #[arg(long, value_name = "NAME")]
+    pub snapshot: Option<String>,
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct MkdirArgs {
+    #[command(flatten)]
+    pub at: PathArgs,
+    /// Also create the missing directories above; an existing directory is no error
+    #[arg(short, long)]
+    pub parents: bool,
+}
+
+#[derive(Debug, Args)]
 pub struct RmArgs {
     #[command(flatten)]
     pub at: PathArgs,
     /// Remove an empty directory
-    #[arg(long)]
+    #[arg(short, long)]
     pub directory: bool,
     /// Remove a directory with everything in it
-    #[arg(long)]
+    #[arg(short, long, short_alias = 'R')]
     pub recursive: bool,
 }
 

@@ -202,7 +202,7 @@ pub enum Subcommand {
         jq -c 'select(.session == 4096)'")]
     Log(LogArgs),
     /// Print a file
-    #[command(after_help = "Example:\n  keelfs read /greeting")]
+    #[command(visible_alias = "cat", after_help = "Example:\n  keelfs read /greeting")]
     Read(ReadArgs),
     /// Replace or create a whole file; prints its new version
     #[command(
@@ -240,10 +240,10 @@ pub enum Subcommand {
     Rm(RmArgs),
     /// List the names in a directory
     #[command(after_help = "Example:\n  keelfs ls /projects")]
-    Ls(ReadArgs),
+    Ls(LsArgs),
     /// Create a directory
     #[command(after_help = "Example:\n  keelfs mkdir /projects/web")]
-    Mkdir(PathArgs),
+    Mkdir(MkdirArgs),
     /// Rename a file or directory, or move it into another directory; replaces a file of the same name
     #[command(after_help = "Example:\n  keelfs mv /draft /projects/final")]
     Mv(MvArgs),

@@ -1,17 +1,22 @@
 //! `keelfs ls`, `keelfs mkdir`, `keelfs mv` and `keelfs rm`.
 
 use super::stat::kind;
-use crate::cli::args::{MvArgs, PathArgs, ReadArgs, RmArgs};
+use crate::cli::args::{GivenPath, LsArgs, MkdirArgs, MvArgs, RmArgs};
 use crate::cli::output::{Output, for_stdout, with_path};
 use crate::cli::{paths, resolve};
 use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
 use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::mounted_path::{Mount, MountedPath};
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 
 /// `keelfs ls`
-pub async fn ls(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
-    let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+pub async fn ls(LsArgs { path, snapshot, remote }: LsArgs, output: Output) -> ExitResult {
+    let path = path.unwrap_or_else(|| match Mount::of_working_directory() {
+        Some(_) => GivenPath::Local(".".into()),
+        None => GivenPath::Tree(TreePath::root()),
+    });
+    let (remote, path) = &resolve::path(&remote, &path).await?;
     let client = &paths::tree(&remote.tree().await?, snapshot).await?;
     let entries = list(client, &paths::followed_above(client, "list", path).await?).await?;
     if output.json {
@@ -35,10 +40,25 @@ async fn list(client: &Client, path: &TreePath) -> Result<Vec<(Vec<u8>, Metadata
 }
 
 /// `keelfs mkdir`
-pub async fn mkdir(args: PathArgs, output: Output) -> ExitResult {
+pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
-    remote.with_tree(async |client| Ok(client.create_dir(path).await?)).await?;
+    let create = async |client: &Client| match parents {
+        true => create_with_parents(client, &args.path, path).await,
+        false => Ok(client.create_dir(path).await?),
+    };
+    remote.with_tree(create).await?;
     confirm(output, path, "created")
+}
+
+/// An absolute path through a mount would silently create a copy of the mount point's path in the tree.
+async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
+    if matches!(given, GivenPath::Tree(_))
+        && let Some(found) = MountedPath::if_known(path.as_ref())
+        && let Err(error) = client.metadata(&found.mount.entry.path).await
+    {
+        return Err(error.during("create", path).and("a path of the tree does not contain the mount point").into());
+    }
+    Ok(client.create_dir_all(path).await?)
 }
 
 /// `keelfs mv`
