@@ -18,24 +18,25 @@ pub async fn ls(LsArgs { path, snapshot, remote }: LsArgs, output: Output) -> Ex
     });
     let (remote, path) = &resolve::path(&remote, &path).await?;
     let client = &paths::tree(&remote.tree().await?, snapshot).await?;
-    let entries = list(client, &paths::followed_above(client, "list", path).await?).await?;
+    let entries = list(client, path).await?;
     if output.json {
-        let object = |(name, file): &(Vec<u8>, Metadata)| {
+        let object = |(path, file): &(TreePath, Metadata)| {
             let object = json!({ "kind": kind(file.kind()), "size": file.size(), "version": file.version() });
-            with_path(&path.join(name), object)
+            with_path(path, object)
         };
         return output.show(&entries.iter().map(object).collect::<Vec<_>>(), String::new);
     }
-    entries.iter().try_for_each(|(name, _)| output.print_text(&for_stdout(name)))
+    entries.iter().filter_map(|(path, _)| path.split()).try_for_each(|(_, name)| output.print_text(&for_stdout(name)))
 }
 
-/// The names in a directory, or the name of a file.
-async fn list(client: &Client, path: &TreePath) -> Result<Vec<(Vec<u8>, Metadata)>, Error> {
-    match (client.read_dir(path).await, path.split()) {
-        (Err(error), Some((_, name))) if error.kind() == ErrorKind::NotADirectory => {
-            Ok(vec![(name.to_vec(), client.metadata(path).await.map_err(|error| error.during("list", path))?)])
+/// The entries of a directory, or a file itself.
+async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Metadata)>> {
+    let real = &paths::followed_above(client, "list", path).await?;
+    match client.read_dir(real).await {
+        Err(error) if error.kind() == ErrorKind::NotADirectory => {
+            Ok(vec![(path.clone(), client.metadata(real).await.map_err(|error| error.during("list", real))?)])
         }
-        (entries, _) => Ok(entries?.iter().map(|entry| (entry.name().as_bytes().to_vec(), entry.metadata())).collect()),
+        entries => Ok(entries?.iter().map(|entry| (path.join(entry.name().as_bytes()), entry.metadata())).collect()),
     }
 }
 
