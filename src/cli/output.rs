@@ -64,7 +64,9 @@ pub fn columns<const N: usize>(heads: [&str; N], cells: Vec<[String; N]>) -> Str
     let widths: Vec<usize> = (0..N).map(|column| if known(column) { widest(column) } else { 0 }).collect();
     let line = |row: &[String; N]| {
         let cells = row.iter().zip(&widths).filter(|(_, width)| **width > 0);
-        let text: Vec<String> = cells.map(|(cell, &width)| format!("{cell:width$}")).collect();
+        // `format!` panics on a width above 65,535.
+        let text: Vec<String> =
+            cells.map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count())).collect();
         text.join("  ").trim_end().to_string()
     };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
@@ -137,6 +139,12 @@ mod tests {
             assert_eq!(duration(parsed(given)), shown);
             assert_eq!(parsed(shown), parsed(given));
         }
+    }
+
+    #[test]
+    fn a_cell_may_have_any_length() {
+        let path = "d".repeat(70_000);
+        assert_eq!(columns(["PATH"], vec![[path.clone()]]), format!("PATH\n{path}"));
     }
 
     #[test]
