@@ -5,6 +5,8 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub const DEFAULT_TIMEOUT: &str = "30s";
+
 /// Which cluster a subcommand uses, and the time limit.
 #[derive(Clone, Debug, Args)]
 pub struct RemoteArgs {
@@ -19,6 +21,6 @@ pub struct RemoteArgs {
     #[arg(long, value_name = "DIR", conflicts_with = "dir")]
     pub tls: Option<PathBuf>,
     /// How long to wait for the cluster
-    #[arg(long, default_value = "30s", value_parser = crate::cli::args::values::duration)]
+    #[arg(long, default_value = DEFAULT_TIMEOUT, value_parser = crate::cli::args::values::duration)]
     pub timeout: Duration,
 }

@@ -1,12 +1,15 @@
 //! `keelfs lock`
 
-use crate::cli::args::LockArgs;
+use crate::cli::args::values::duration;
+use crate::cli::args::{DEFAULT_TIMEOUT, LockArgs};
 use crate::cli::{paths, resolve};
 use crate::client::{Client, Lock, LockOptions, TreePath};
+use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
 use crate::machine::lock::job;
 use crate::machine::lock::supervisor::{PassedSignals, supervise};
 use crate::machine::process::runtime::block_on;
+use std::convert::Infallible;
 use std::os::unix::ffi::OsStrExt;
 
 pub fn lock(args: LockArgs) -> ExitResult {
@@ -23,9 +26,21 @@ async fn run(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreeP
     let mut signals = PassedSignals::listen()?;
     let lock = tokio::select! {
         lock = acquire(tree, args, path, published) => lock?,
+        never = warn_of_timeout(args, path) => match never {},
         signal = signals.next() => return Ok(128 + signal.as_raw()),
     };
     supervise(&args.command, &lock, path, signals).await
+}
+
+/// In flock(1), `--timeout` limits the wait for the lock.
+async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> Infallible {
+    if args.wait.is_none() && duration(DEFAULT_TIMEOUT) != Ok(args.remote.timeout) {
+        tokio::time::sleep(args.remote.timeout).await;
+        warn(&format!(
+            "still waiting for {path}: --timeout is for the cluster's answers; to limit this wait, use --wait"
+        ));
+    }
+    std::future::pending().await
 }
 
 async fn acquire(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreePath]) -> ExitResult<Lock> {

@@ -24,14 +24,17 @@ use crate::client::{Client, TreePath};
 use crate::fs::Refusal;
 use crate::machine::console;
 use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::mounted_path::MountedPath;
 use crate::machine::remote::Remote;
 use crate::proxy::{Failure, View};
 use disk::Disk;
 use job::Saved;
 use serde_json::{Value, json};
 use std::io::{Write, stderr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uuid::Uuid;
 
 /// How often the node is reminded of the view. The reader of the archive may be slow.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
@@ -61,9 +64,19 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
     };
     let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
     destination.keep()?;
+    warn_if_inside(args.to.as_deref().unwrap_or("/dev/stdout".as_ref()), saved.start.cluster);
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
     report(&path, &saved, details, is_on_stdout, output)?;
     disk.map_or(Ok(()), |disk| disk.conclude(&saved))
+}
+
+fn warn_if_inside(archive: &Path, cluster: Uuid) {
+    let found = archive.canonicalize().ok().and_then(|archive| MountedPath::if_known(&archive));
+    if found.and_then(|found| found.mount.origin).is_some_and(|origin| origin.cluster == cluster.as_u128()) {
+        console::warn(
+            "the archive is in the cluster that it saves, and would be lost with it; move it to another disk",
+        );
+    }
 }
 
 /// The caller keeps the archive.
