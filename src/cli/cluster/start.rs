@@ -45,7 +45,7 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
     let all: Vec<_> = cluster.nodes().collect();
     all.iter().filter_map(|node| node.mount.as_deref()).try_for_each(|path| check_mount_point(&cluster, path))?;
     bring_up(&cluster, &all, args.timeout)?;
-    if !rustix::process::geteuid().is_root() {
+    if cluster.is_own() && !rustix::process::geteuid().is_root() {
         let remote = cluster.remote(args.timeout)?;
         block_on(take_root_directory(&remote)).map_err(|error| with_running_nodes(&cluster, error))?;
     }
