@@ -7,25 +7,54 @@ mod swap;
 pub mod sync;
 pub mod update;
 
-use rustix::io::Errno;
+use crate::client::TreePath;
+use crate::limits::XATTR_VALUE_BYTES_MAX;
+use crate::machine::console::shell_word;
+use crate::machine::mounted_path::{HINT_TIME, MountedPath, is_on_keelfs, local_path};
+use rustix::path::Arg;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-
-const NOT_ON_KEELFS: &str = "it is not on a keelfs mount; check the path, and that keelfs is mounted there";
 
 /// Does not wait for the other end of a FIFO.
 fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options.custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
 }
 
-/// `None`: the file is not on keelfs.
-fn version(file: &File) -> io::Result<Option<u64>> {
-    let mut digits = [0; 20];
-    match rustix::fs::fgetxattr(file, "keelfs.version", &mut digits) {
-        Ok(length) => Ok(str::from_utf8(&digits[..length]).ok().and_then(|digits| digits.parse().ok())),
-        Err(Errno::OPNOTSUPP | Errno::NODATA) => Ok(None),
-        Err(errno) => Err(errno.into()),
-    }
+fn check_on_keelfs(file: &File, path: &Path) -> io::Result<()> {
+    if is_on_keelfs(file)? { Ok(()) } else { Err(not_on_keelfs(path)) }
+}
+
+/// Whether a missing file would be on another file system.
+fn is_outside_mounts(path: &Path) -> bool {
+    matches!(MountedPath::find(path, HINT_TIME), Ok(None))
+}
+
+/// The user may have given a path of the tree.
+fn not_on_keelfs(path: &Path) -> io::Error {
+    let text = path.as_os_str().as_bytes();
+    let local = TreePath::new(text.strip_prefix(b":").unwrap_or(text)).ok().and_then(|path| local_path(&path));
+    io::Error::other(match local {
+        Some(local) => format!("it is not on a keelfs mount; did you mean {}?", shell_word(&local)),
+        None => {
+            "it is not on a keelfs mount; check that keelfs is mounted there, without a layer such as mergerfs".into()
+        }
+    })
+}
+
+fn attribute(file: &File, name: impl Arg) -> io::Result<Vec<u8>> {
+    let mut value = vec![0; XATTR_VALUE_BYTES_MAX];
+    let length = rustix::fs::fgetxattr(file, name, &mut value[..])?;
+    value.truncate(length);
+    Ok(value)
+}
+
+fn version(file: &File) -> io::Result<u64> {
+    String::from_utf8_lossy(&attribute(file, "keelfs.version")?).parse().map_err(io::Error::other)
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -1,7 +1,7 @@
 //! `fsync` for scripts. Not every sync(1) calls it, and sync(2) does not reach a FUSE file system.
 
-use super::{NOT_ON_KEELFS, open, version};
-use crate::machine::error::{Exit, ExitError, ExitResult};
+use super::{check_on_keelfs, is_outside_mounts, not_on_keelfs, open};
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::text::{plain, printable};
 use std::fs::File;
 use std::io;
@@ -12,17 +12,17 @@ use std::path::Path;
 pub fn sync(path: &Path) -> ExitResult {
     let action = format!("cannot sync {}", printable(path.as_os_str().as_bytes()));
     let failed = |why: io::Error| {
+        if why.kind() == io::ErrorKind::NotFound && is_outside_mounts(path) {
+            return ExitError::failed(format!("{action}: {}", not_on_keelfs(path)));
+        }
         let (exit, advice) = advice(&why);
         ExitError::new(exit, format!("{action}: {}; {advice}", plain(&why)))
     };
     let opened = open(path, File::options().read(true));
     let file = opened.or_else(|why| open(path, File::options().write(true)).or(Err(why))).map_err(failed)?;
-    file.sync_all().map_err(failed)?;
-    // If nothing is mounted, the caller's files have gone to the local disk. Only keelfs has other errors here.
-    match version(&file) {
-        Ok(None) => Err(ExitError::failed(format!("{action}: {NOT_ON_KEELFS}"))),
-        Ok(Some(_)) | Err(_) => Ok(()),
-    }
+    // If nothing is mounted, the caller's files have gone to the local disk.
+    check_on_keelfs(&file, path).context(|| action.clone())?;
+    file.sync_all().map_err(failed)
 }
 
 fn advice(why: &io::Error) -> (Exit, &'static str) {

@@ -4,7 +4,7 @@
 //! process has left the file unchanged.
 
 use super::swap::Swap;
-use super::{NOT_ON_KEELFS, filter, open, version};
+use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::lock::guard::mask_signals;
@@ -81,8 +81,8 @@ impl Update {
         if !file.metadata()?.is_file() {
             return Err(refused("it is not a regular file"));
         }
-        let read_version = || version(&file)?.ok_or_else(|| refused(NOT_ON_KEELFS));
-        let expected = read_version()?;
+        check_on_keelfs(&file, &self.path)?;
+        let expected = version(&file)?;
         // The command should not run in vain. A file that has just been removed is noticed by the swap.
         match accessat(CWD, &self.path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from) {
             Err(why) if matches!(why.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied) => {
@@ -92,7 +92,7 @@ impl Update {
         }
         let old = filter::read_content(&file)?;
         // The command must not fail on parts of two versions.
-        if read_version()? != expected {
+        if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
         let new = filter::run(&self.command, &old)?;
@@ -107,11 +107,12 @@ impl Update {
             return Err(refused("the path does not end in the name of a file"));
         }
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        let file = match rustix::fs::open(self.directory(), flags, Mode::from(NEW_MODE)).map_err(io::Error::from) {
-            Err(why) if why.kind() == ErrorKind::Unsupported => return Err(refused(NOT_ON_KEELFS)),
-            opened => File::from(opened?),
-        };
-        version(&file)?.ok_or_else(|| refused(NOT_ON_KEELFS))?;
+        let file =
+            match rustix::fs::open(directory_of(&self.path), flags, Mode::from(NEW_MODE)).map_err(io::Error::from) {
+                Err(why) if why.kind() == ErrorKind::Unsupported => return Err(not_on_keelfs(&self.path).into()),
+                opened => File::from(opened?),
+            };
+        check_on_keelfs(&file, &self.path)?;
         let new = filter::run(&self.command, b"")?;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
@@ -138,6 +139,9 @@ impl Update {
 
     fn unchanged(&self, why: &io::Error) -> ExitError {
         let (exit, why) = match why.raw_os_error() {
+            Some(libc::ENOENT) if is_outside_mounts(&self.path) => {
+                (Exit::NotFound, not_on_keelfs(&self.path).to_string())
+            }
             Some(libc::ENOENT) if self.may_create => (Exit::NotFound, "its directory does not exist".into()),
             Some(libc::ENOENT) => (Exit::NotFound, "it does not exist; to create it, add --create".into()),
             Some(libc::EROFS) if self.is_read_only() => (Exit::Failed, "it is read-only".into()),
@@ -153,19 +157,16 @@ impl Update {
             ),
             _ => (Exit::Failed, plain(why)),
         };
-        self.error(exit, &format!("{why}; nothing was changed"))
+        let ends_with_hint = why.ends_with('?');
+        self.error(exit, &if ends_with_hint { why } else { format!("{why}; nothing was changed") })
     }
 
     /// Whether the file is on a read-only mount, or in a snapshot.
     fn is_read_only(&self) -> bool {
-        let directory = self.directory();
+        let directory = directory_of(&self.path);
         let is_in_snapshot = |path: PathBuf| path.iter().any(|name| name == ".snapshots");
         statvfs(directory).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
             || self.path.canonicalize().or_else(|_| directory.canonicalize()).is_ok_and(is_in_snapshot)
-    }
-
-    fn directory(&self) -> &Path {
-        self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
     fn unknown(&self, why: &io::Error) -> ExitError {
