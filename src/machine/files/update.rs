@@ -37,6 +37,8 @@ pub struct Update {
 /// Why a try has not succeeded.
 enum Miss {
     Conflict,
+    /// The mount has no memory for a large content just now.
+    Crowded,
     Unchanged(io::Error),
     Unknown(io::Error),
 }
@@ -58,16 +60,20 @@ impl Update {
         loop {
             let try_began = Instant::now();
             tries = tries.saturating_add(1);
-            match self.prepare().and_then(|swap| self.swap(&swap)) {
+            let (exit, why) = match self.prepare().and_then(|swap| self.swap(&swap)) {
                 Ok(()) => return Ok(tries),
-                Err(Miss::Conflict) => {}
+                Err(Miss::Conflict) => {
+                    (Exit::VersionMismatch, format!("others have changed it during each of {tries} tries"))
+                }
+                Err(Miss::Crowded) => {
+                    (Exit::Failed, "large updates of other programs use up the mount's memory".into())
+                }
                 Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
                 Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
-            }
+            };
             let left = self.timeout.saturating_sub(began.elapsed());
             if left.is_zero() {
-                let why = format!("others have changed it during each of {tries} tries; try again, or raise --timeout");
-                return Err(self.error(Exit::VersionMismatch, &why));
+                return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
             std::thread::sleep(random_pause(try_began.elapsed(), tries).min(left));
         }
@@ -96,7 +102,10 @@ impl Update {
             return Err(Miss::Conflict);
         }
         let new = filter::run(&self.command, &old)?;
-        Ok(Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new)?)
+        match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
+            Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::Crowded),
+            prepared => Ok(prepared?),
+        }
     }
 
     fn prepare_new(&self) -> Result<Swap, Miss> {
@@ -128,9 +137,15 @@ impl Update {
             // Without /proc, no link can be made.
             Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => Miss::Unchanged(why),
             Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => Miss::Conflict,
-            Some(libc::EACCES | libc::EPERM | libc::EROFS | libc::ENOSPC | libc::EDQUOT | libc::EOPNOTSUPP) => {
-                Miss::Unchanged(why)
-            }
+            Some(
+                libc::EACCES
+                | libc::EPERM
+                | libc::EROFS
+                | libc::ENOSPC
+                | libc::EDQUOT
+                | libc::EOPNOTSUPP
+                | libc::ETXTBSY,
+            ) => Miss::Unchanged(why),
             _ => return Err(Miss::Unknown(why)),
         };
         mask_signals(libc::SIG_UNBLOCK)?;
