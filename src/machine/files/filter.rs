@@ -5,18 +5,20 @@ use crate::text::{plain, printable, size};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Read};
+use std::fs::{File, FileTimes};
+use std::io::{self, Read, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
+use std::time::UNIX_EPOCH;
 
-/// Returns the output of the command, if the command has succeeded.
-pub fn run(words: &[OsString], input: &[u8]) -> io::Result<Vec<u8>> {
+/// Returns the output of the command, if the command has succeeded. `None`: it has neither read nor printed anything.
+pub fn run(words: &[OsString], input: &[u8]) -> io::Result<Option<Vec<u8>>> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
-    let mut child = start(Command::new(program).args(arguments), input)
+    let mut input = in_memory(input)?;
+    let mut child = start(Command::new(program).args(arguments), input.try_clone()?)
         .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
     let output = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
     if output.is_err() {
@@ -24,8 +26,10 @@ pub fn run(words: &[OsString], input: &[u8]) -> io::Result<Vec<u8>> {
     }
     let status = child.wait()?;
     let output = output?;
+    // A command that opens /dev/stdin, or maps its input, does not move the position.
+    let has_read = input.stream_position()? > 0 || input.metadata()?.accessed()? != UNIX_EPOCH;
     match (status.code(), status.signal()) {
-        (Some(0), _) => Ok(output),
+        (Some(0), _) => Ok((has_read || !output.is_empty()).then_some(output)),
         (Some(code), _) => Err(failed(format!("has failed with exit code {code}"))),
         (None, signal) => Err(failed(format!("was killed by signal {}", signal.unwrap_or_default()))),
     }
@@ -43,11 +47,16 @@ pub fn read_content(source: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// The input is a file in memory. A pipe would need a second thread, and a command that reads all of it.
-fn start(command: &mut Command, input: &[u8]) -> io::Result<Child> {
+fn in_memory(input: &[u8]) -> io::Result<File> {
     let file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all_at(input, 0)?;
+    file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH))?;
+    Ok(file)
+}
+
+fn start(command: &mut Command, input: File) -> io::Result<Child> {
     let end_with_parent = || Ok(set_parent_process_death_signal(Some(Signal::TERM))?);
     // SAFETY: the closure only makes a system call.
     unsafe { command.pre_exec(end_with_parent) };
-    command.stdin(file).stdout(Stdio::piped()).spawn()
+    command.stdin(input).stdout(Stdio::piped()).spawn()
 }

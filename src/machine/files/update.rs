@@ -6,6 +6,7 @@
 use super::swap::Swap;
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::lock::guard::mask_signals;
 use crate::text::{plain, printable};
@@ -22,6 +23,9 @@ const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
+const NO_FILTER: &str = "the command has neither read nor printed anything, which would empty the file. It must be a \
+    filter, which reads the content from standard input and prints the new content, such as `sed s/a/b/` or `cat`. If \
+    the command has edited the file itself, that edit stays; run such commands under `flock` instead";
 
 pub struct Update {
     pub path: PathBuf,
@@ -39,6 +43,7 @@ enum Miss {
     Conflict,
     /// The mount has no memory for a large content just now.
     Crowded,
+    NoFilter,
     Unchanged(io::Error),
     Unknown(io::Error),
 }
@@ -69,6 +74,7 @@ impl Update {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
                 }
                 Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
+                Err(Miss::NoFilter) => return Err(self.error(Exit::Failed, NO_FILTER)),
                 Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
             };
             let left = self.timeout.saturating_sub(began.elapsed());
@@ -101,7 +107,7 @@ impl Update {
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
-        let new = filter::run(&self.command, &old)?;
+        let new = self.filter(&old)?;
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
             Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::Crowded),
             prepared => Ok(prepared?),
@@ -122,8 +128,20 @@ impl Update {
                 opened => File::from(opened?),
             };
         check_on_keelfs(&file, &self.path)?;
-        let new = filter::run(&self.command, b"")?;
+        let new = self.filter(b"")?;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
+    }
+
+    fn filter(&self, old: &[u8]) -> Result<Vec<u8>, Miss> {
+        match filter::run(&self.command, old)? {
+            // The command may have filled an empty file itself.
+            None if !old.is_empty() || self.path.metadata().is_ok_and(|file| file.len() > 0) => Err(Miss::NoFilter),
+            Some(new) if new.is_empty() && !old.is_empty() => {
+                warn(&format!("the command has printed nothing, so {} becomes empty", shell_word(&self.path)));
+                Ok(new)
+            }
+            new => Ok(new.unwrap_or_default()),
+        }
     }
 
     fn swap(&self, swap: &Swap) -> Result<(), Miss> {
