@@ -222,10 +222,11 @@ pub enum Subcommand {
     /// Pass a file on a mount through a command, without losing a concurrent update
     #[command(
         after_help = "The command gets the content on its standard input. Its output replaces the content in one step, unless the \
-        file has changed meanwhile. In that case the command runs again. The file keeps its owner, permissions, links and \
-        expiry.\n\nThe exit code is 3 if others have changed the file until --timeout. After exit code 5, the update may \
+        file has changed meanwhile. In that case the command runs again. The file keeps its owner, permissions, attributes and \
+        expiry. Without --rename, it also keeps its inode, so a program that is reading continues in the new content.\
+        \n\nThe exit code is 3 if others have changed the file until --timeout. After exit code 5, the update may \
         have been made. After any other failure, the file is unchanged.\n\n\
-        Examples:\n  keelfs update /srv/shared/config.json -- jq '.replicas += 1'\n  \
+        Examples:\n  keelfs update /srv/shared/config.json --rename -- jq '.replicas += 1'\n  \
         keelfs update /srv/shared/counter --create -- awk '{ n = $1 } END { print n + 1 }'"
     )]
     Update(UpdateArgs),

@@ -8,8 +8,11 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub struct UpdateArgs {
-    /// A file on a mount, of up to 64 MiB
+    /// A file on a mount, of up to 64 MiB; with --rename, 1 GiB
     pub file: PathBuf,
+    /// Swap in a new file, so that readers keep the whole old version: for configuration and scripts
+    #[arg(long)]
+    pub rename: bool,
     /// Treat a missing file as empty, and create it
     #[arg(long)]
     pub create: bool,

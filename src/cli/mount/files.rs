@@ -9,8 +9,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
-    let UpdateArgs { file, create, ttl, timeout, command } = args;
-    let update = Update { path: file, command, ttl_ns: ttl.map(|ttl| ttl.ns), may_create: create, timeout };
+    let UpdateArgs { file, create, rename, ttl, timeout, command } = args;
+    let update =
+        Update { path: file, command, ttl_ns: ttl.map(|ttl| ttl.ns), may_create: create, renames: rename, timeout };
     let tries = update.run()?;
     if output.json {
         // The update is made. A failure would tell the caller to repeat it.

@@ -14,13 +14,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::UNIX_EPOCH;
 
 /// Returns the output of the command, if the command has succeeded. `None`: it has neither read nor printed anything.
-pub fn run(words: &[OsString], input: &[u8]) -> io::Result<Option<Vec<u8>>> {
+pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
     let mut input = in_memory(input)?;
     let mut child = start(Command::new(program).args(arguments), input.try_clone()?)
         .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
-    let output = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
+    let output = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?, bytes_max);
     if output.is_err() {
         child.kill()?;
     }
@@ -35,12 +35,13 @@ pub fn run(words: &[OsString], input: &[u8]) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Read to the end, unless there is more than a mount can swap in.
-pub fn read_content(source: impl Read) -> io::Result<Vec<u8>> {
-    let limit = STAGED_CONTENT_BYTES_MAX as u64;
+/// Read to the end, unless there are more than `bytes_max` bytes.
+pub fn read_content(source: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let limit = bytes_max as u64;
     let mut content = Vec::new();
     if source.take(limit + 1).read_to_end(&mut content)? as u64 > limit {
-        let why = format!("its content is limited to {}; for a larger file, use the attribute replace-if", size(limit));
+        let remedy = if bytes_max == STAGED_CONTENT_BYTES_MAX { "--rename" } else { "the attribute replace-if" };
+        let why = format!("its content is limited to {}; for a larger file, use {remedy}", size(limit));
         return Err(io::Error::other(why));
     }
     Ok(content)

@@ -2,6 +2,7 @@
 //!
 //! Attributes are named by their alias `keelfs.*`. Other file systems refuse it, but would store `user.keelfs.*`.
 
+mod draft;
 mod filter;
 mod swap;
 pub mod sync;

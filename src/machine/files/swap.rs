@@ -1,12 +1,13 @@
 //! The two halves of a compare-and-swap: preparing it changes nothing, and one last step makes it.
 
+use super::draft::Draft;
 use crate::fs::LogIndex;
 use crate::limits::XATTR_VALUE_BYTES_MAX;
+use crate::machine::mounted_path::link_to;
 use rustix::fs::{AtFlags, CWD, XattrFlags, fgetxattr, fsetxattr, linkat, setxattr};
 use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 /// The content in one attribute, in bytes. The rest is for its first line.
@@ -18,6 +19,8 @@ pub enum Swap {
     Attribute { name: &'static str, value: Vec<u8> },
     /// Give this file its first name. With the name, it may get the expiry of its directory.
     Link { file: File, is_permanent: bool },
+    /// Rename this file over the old one.
+    Rename(Draft),
 }
 
 impl Swap {
@@ -51,14 +54,15 @@ impl Swap {
         Ok(Swap::Link { file, is_permanent: ttl_ns == Some(0) })
     }
 
-    pub fn make(&self, path: &Path) -> io::Result<()> {
+    pub fn make(&mut self, path: &Path) -> io::Result<()> {
         match self {
+            Swap::Rename(draft) => draft.rename(),
             Swap::Attribute { name, value } => Ok(setxattr(path, *name, value, XattrFlags::empty())?),
             Swap::Link { file, is_permanent } => {
-                linkat(CWD, format!("/proc/self/fd/{}", file.as_raw_fd()), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
+                linkat(CWD, link_to(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
                 // The link may be made, so no later error must pass for a refusal.
-                if *is_permanent && fgetxattr(file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA) {
-                    fsetxattr(file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;
+                if *is_permanent && fgetxattr(&*file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA) {
+                    fsetxattr(&*file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;
                 }
                 file.sync_all().map_err(io::Error::other)
             }

@@ -3,9 +3,11 @@
 //! Only the last step of a try changes anything, and signals are blocked during that step. So a signal that ends this
 //! process has left the file unchanged.
 
+use super::draft::{self, Draft};
 use super::swap::Swap;
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
+use crate::limits::STAGED_CONTENT_BYTES_MAX;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::lock::guard::mask_signals;
@@ -15,7 +17,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
@@ -34,6 +36,8 @@ pub struct Update {
     pub ttl_ns: Option<u64>,
     /// A missing file counts as empty.
     pub may_create: bool,
+    /// The name gets a new inode.
+    pub renames: bool,
     /// No try begins after this time.
     pub timeout: Duration,
 }
@@ -65,7 +69,7 @@ impl Update {
         loop {
             let try_began = Instant::now();
             tries = tries.saturating_add(1);
-            let (exit, why) = match self.prepare().and_then(|swap| self.swap(&swap)) {
+            let (exit, why) = match self.prepare().and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
                     (Exit::VersionMismatch, format!("others have changed it during each of {tries} tries"))
@@ -102,12 +106,15 @@ impl Update {
             }
             _ => {}
         }
-        let old = filter::read_content(&file)?;
+        let old = filter::read_content(&file, self.bytes_max())?;
         // The command must not fail on parts of two versions.
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
         let new = self.filter(&old)?;
+        if self.renames {
+            return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
+        }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
             Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::Crowded),
             prepared => Ok(prepared?),
@@ -132,8 +139,12 @@ impl Update {
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
+    fn bytes_max(&self) -> usize {
+        if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
+    }
+
     fn filter(&self, old: &[u8]) -> Result<Vec<u8>, Miss> {
-        match filter::run(&self.command, old)? {
+        match filter::run(&self.command, old, self.bytes_max())? {
             // The command may have filled an empty file itself.
             None if !old.is_empty() || self.path.metadata().is_ok_and(|file| file.len() > 0) => Err(Miss::NoFilter),
             Some(new) if new.is_empty() && !old.is_empty() => {
@@ -144,16 +155,32 @@ impl Update {
         }
     }
 
-    fn swap(&self, swap: &Swap) -> Result<(), Miss> {
+    fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {
         mask_signals(libc::SIG_BLOCK)?;
+        let swapped = self.swap(swap);
+        if !matches!(swapped, Ok(()) | Err(Miss::Unknown(_))) {
+            mask_signals(libc::SIG_UNBLOCK)?;
+        }
+        swapped
+    }
+
+    fn swap(&self, mut swap: Swap) -> Result<(), Miss> {
+        if let Swap::Rename(draft) = &mut swap {
+            draft.link()?;
+        }
         let Err(why) = swap.make(&self.path) else {
             // The kernel has told the watchers on this mount only `IN_ATTRIB` or `IN_CREATE`. This adds `IN_CLOSE_WRITE`.
-            _ = open(&self.path, File::options().write(true));
+            if !matches!(swap, Swap::Rename(_)) {
+                _ = open(&self.path, File::options().write(true));
+            }
             return Ok(());
         };
-        let miss = match why.raw_os_error() {
+        Err(match why.raw_os_error() {
             // Without /proc, no link can be made.
             Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => Miss::Unchanged(why),
+            Some(libc::EPERM) if matches!(swap, Swap::Rename(_)) => {
+                refused("you may not replace it, or cannot see all its attributes; update it without --rename")
+            }
             Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => Miss::Conflict,
             Some(
                 libc::EACCES
@@ -164,10 +191,8 @@ impl Update {
                 | libc::EOPNOTSUPP
                 | libc::ETXTBSY,
             ) => Miss::Unchanged(why),
-            _ => return Err(Miss::Unknown(why)),
-        };
-        mask_signals(libc::SIG_UNBLOCK)?;
-        Err(miss)
+            _ => Miss::Unknown(why),
+        })
     }
 
     fn unchanged(&self, why: &io::Error) -> ExitError {
@@ -183,6 +208,7 @@ impl Update {
                 Exit::Unavailable,
                 "the mount reaches no majority, or its certificate is read-only; see `keelfs status`".into(),
             ),
+            Some(libc::ETXTBSY) => (Exit::Failed, "it is a running program; add --rename".into()),
             Some(libc::EPERM) => (Exit::Failed, "it is not permitted, as with the mount option ro_attributes".into()),
             Some(libc::EOPNOTSUPP) => (
                 Exit::Failed,
