@@ -41,6 +41,19 @@ impl Client {
         TreePath::with(path.as_ref(), "set the expiry of", set).await
     }
 
+    /// Whether a file has an expiry that a write of the whole file would remove. `false` also if that is unknown.
+    pub(crate) async fn has_own_expiry(&self, path: &TreePath) -> bool {
+        let expiring = self.on_file(path, |file| self.expiring(path.clone(), file)).await;
+        matches!(expiring, Ok(Some(file)) if !file.is_inside)
+    }
+
+    /// The attribute `default-ttl`.
+    pub(crate) async fn default_ttl(&self, path: &TreePath) -> Result<Option<String>> {
+        let value = self.on_file(path, |file| self.xattr(file.ino, Bytes::from("user.keelfs.default-ttl"))).await;
+        let value = value.map_err(|why| Error::call("read the expiry of", path, &why))?;
+        Ok(value.map(|value| String::from_utf8_lossy(&value).into()))
+    }
+
     /// All that will expire at or below a path, sorted by path.
     pub(crate) async fn expiring_below(&self, top: &TreePath) -> Result<Vec<Expiring>> {
         let mut all = self.walk_expiring(top).await.map_err(|why| Error::call("list the expiries of", top, &why))?;

@@ -215,7 +215,8 @@ pub enum Subcommand {
     /// Replace a whole file if its version is VERSION; prints the resulting version
     #[command(
         after_help = "With VERSION 0 the file must not exist. If the version differs, the exit code is 3 and the current version \
-        is printed.\n\nExample:\n  v=$(keelfs stat /greeting --version-only)\n  \
+        is printed. As with write, this cancels the file's expiry unless --ttl gives a new one.\n\n\
+        Example:\n  v=$(keelfs stat /greeting --version-only)\n  \
         echo goodbye | keelfs cas /greeting \"$v\" || echo someone was faster"
     )]
     Cas(CasArgs),

@@ -2,6 +2,7 @@
 
 use super::watch::escaped;
 use crate::cli::args::{TxnArgs, TxnItem};
+use crate::cli::files::ttl::warn_of_removal;
 use crate::cli::output::{Output, with_path};
 use crate::cli::{modes, paths, resolve};
 use crate::client::{Client, Transaction, TreePath};
@@ -58,7 +59,10 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
         if !reads.is_empty() {
             return read(tree, &reads, output).await;
         }
-        let committed = tree.commit(&transaction.with_umask_of(tree).await?).await?;
+        let transaction = transaction.with_umask_of(tree).await?;
+        let written =
+            items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
+        let committed = warn_of_removal(tree, written, Box::pin(tree.commit(&transaction))).await?;
         let files: Vec<_> = targets.iter().zip(committed.versions).filter(|(_, version)| *version > 0).collect();
         show(Some(committed.index), &files, output)
     };

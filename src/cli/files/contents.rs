@@ -1,6 +1,7 @@
 //! `keelfs read`, `keelfs write` and `keelfs cas`.
 
 use super::input::Input;
+use super::ttl::warn_of_removal;
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{modes, paths, resolve};
@@ -75,7 +76,7 @@ async fn put(path: &GivenPath, args: &ContentArgs, version: Option<u64>, output:
     remote
         .with_tree(async |client| {
             paths::check_file(client, path).await?;
-            write(client).await
+            warn_of_removal(client, args.ttl.is_none().then_some(path), Box::pin(write(client))).await
         })
         .await
 }

@@ -2,9 +2,12 @@
 
 use super::stat::kind;
 use crate::cli::args::TtlArgs;
+use crate::cli::args::values::Ttl;
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::resolve;
-use crate::client::{Client, Expiring};
+use crate::client::{Client, Expiring, TreePath};
+use crate::fs::FileKind;
+use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
@@ -19,11 +22,58 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
         if let Some(ttl) = args.duration {
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
-        Ok(client.ttl(path).await?.map(|left| left.as_secs()))
+        let seconds = client.ttl(path).await?.map(|left| left.as_secs());
+        if let Some(warning) = Box::pin(misunderstanding(client, path, args.duration)).await {
+            warn(&warning);
+        }
+        Ok(seconds)
     };
     let seconds = cluster.with_tree(set_and_read).await?;
     let text = || seconds.map_or("none".into(), |seconds| seconds.to_string());
     output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
+}
+
+/// What stays or expires although the result suggests otherwise. `set`: the new time to live.
+async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) -> Option<String> {
+    let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
+    match client.metadata(path).await.ok()?.kind() {
+        FileKind::Symlink => {
+            Some(format!("this is the expiry of the symbolic link {path}, not of its target; name that file"))
+        }
+        FileKind::Directory if is_to_expire => Some(format!(
+            "{path} expires only once it is empty, and its files keep their expiries; for new files, set its attribute \
+             keelfs.default-ttl, such as '1h unchanged'"
+        )),
+        FileKind::Directory => {
+            let default = client.default_ttl(path).await.ok()??;
+            Some(format!("new files in {path} expire by its default-ttl, '{default}'; --recursive lists them"))
+        }
+        _ if is_to_expire => {
+            let versions = client.versions(path.as_ref(), false).await.ok()?;
+            let is_kept = versions.iter().any(|version| !version.snapshots.is_empty());
+            is_kept.then(|| format!("earlier snapshots keep {path} after its expiry; `keelfs history` lists them"))
+        }
+        _ => None,
+    }
+}
+
+/// Run a write that names no expiry for these files, and warn of each expiry that it removes.
+pub async fn warn_of_removal<T, E>(
+    client: &Client,
+    paths: impl IntoIterator<Item = &TreePath>,
+    write: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let mut expiring = Vec::new();
+    for path in paths {
+        expiring.extend(Box::pin(client.has_own_expiry(path)).await.then_some(path));
+    }
+    let written = write.await?;
+    for path in expiring {
+        warn(&format!(
+            "{path} no longer expires; set a new expiry with `keelfs ttl`, or use `keelfs update`, which keeps it"
+        ));
+    }
+    Ok(written)
 }
 
 fn expiring_json(file: &Expiring) -> Value {

@@ -12,6 +12,7 @@ mod download;
 mod item;
 
 use super::input::Input;
+use super::ttl::warn_of_removal;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::output::Output;
@@ -23,8 +24,8 @@ use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::node::signals::Signals;
 use crate::text::size;
 use copier::Copier;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use item::{Item, Links};
 use serde_json::json;
 use std::collections::HashMap;
@@ -254,10 +255,11 @@ impl Copier<'_> {
             (Endpoint::Local(_), Endpoint::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
         };
         let options = WriteOptions::new().mode(self.tree.new_mode(to, item.mode & 0o777).await?);
-        let file = match from {
-            Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).await?,
-            Endpoint::Tree(from) => self.tree.copy(from, to, options).await?,
+        let write = match from {
+            Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).boxed_local(),
+            Endpoint::Tree(from) => self.tree.copy(from, to, options).boxed_local(),
         };
+        let file = warn_of_removal(self.tree, [to], write).await?;
         if self.preserve {
             self.set_in_tree(to, file.0.ino, item).await?;
         }
