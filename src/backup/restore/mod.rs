@@ -33,6 +33,7 @@ pub use effects::{Effect, EffectKind};
 pub use preview::Preview;
 pub use selection::{Selection, Survey};
 pub use staging::{Observer, Plan, Staging, bash_word};
+pub use steps::drop_expiry;
 pub use tasks::Failed;
 pub use upload::{Top, Upload};
 pub use users::mounts_with_open_files;

@@ -2,9 +2,8 @@
 
 use super::effects::{Effect, PathMap, list, of_replacement};
 use super::outline::Outline;
-use super::steps;
+use super::steps::{self, EPHEMERAL};
 use super::tasks::Failed;
-use super::upload::EPHEMERAL;
 use crate::archive::{Content, Item, Kind, Member, Segment};
 use crate::backup::nightly::record::is_record;
 use crate::backup::source::PIECE_BYTES;
@@ -66,6 +65,13 @@ impl Preview {
             _ => {}
         }
         self.outline.add(path, &kind, Described { member: Arc::new(member), hash: 0 })
+    }
+
+    /// After the last archive: how many files would be deleted again at once.
+    pub fn expired_files(&self) -> usize {
+        let members = self.outline.names.values().flatten().map(|described| &described.member);
+        let files = members.filter(|member| kind_of(&member.kind) != FileKind::Directory);
+        files.filter(|file| steps::expiry(&file.xattrs).is_ok_and(steps::has_passed)).count()
     }
 
     /// After the last archive. Reads the live files that have the size, the time and the owner of the restored ones.

@@ -7,6 +7,10 @@ use crate::fs::*;
 use crate::proxy::Failure;
 use crate::proxy::ask::Copied;
 use bytes::Bytes;
+use std::time::UNIX_EPOCH;
+
+/// What a backup notes for an inode that lived only with a session.
+pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 #[derive(Clone)]
 pub struct Steps {
@@ -138,6 +142,22 @@ pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal
         Some(unix_seconds @ 1..) if inside.is_some() => Ok(Some(ExpiryChange::InsideAt { unix_seconds })),
         Some(unix_seconds @ 1..) => Ok(Some(ExpiryChange::At { unix_seconds })),
         _ => syntax::parse_expires(value).map(Some),
+    }
+}
+
+/// Whether a file with this expiry is due already.
+pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
+    let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
+        return false;
+    };
+    unix_seconds <= now && expiry != EPHEMERAL
+}
+
+/// An ephemeral file still stays away: it would claim that its program runs.
+pub fn drop_expiry(xattrs: &mut Vec<(Bytes, Bytes)>) {
+    if expiry(xattrs) != Ok(EPHEMERAL) {
+        xattrs.retain(|(name, value)| !is_virtual(name, Virtual::Expires) || value == "0");
     }
 }
 

@@ -11,7 +11,7 @@
 //!    would change.
 //! 5. The real deadlines come last of all, because nothing may expire during the upload.
 
-use super::steps::{self, Steps};
+use super::steps::{self, EPHEMERAL, Steps};
 use super::tasks::{Failed, Tasks, shortened};
 use crate::archive::{Item, Kind, Listed, Member};
 use crate::client::{own_credentials, remove_entry};
@@ -31,8 +31,6 @@ pub const ABOVE_QUOTA: &str =
     "it holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
 const TOO_DEEP: &str =
     "the directories that the archive lacks for it have a path of more than 4095 bytes; pack them too";
-/// What a backup notes for an inode that lived only with a session.
-pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 /// The number of an inode, once it was created.
 type Created = Arc<SetOnce<Ino>>;
@@ -209,6 +207,18 @@ impl Upload {
     pub async fn end_archive(&mut self) -> Result<(), Failed> {
         self.close_file().await?;
         self.tasks.wait_for_all().await
+    }
+
+    /// After the last archive: how many files will be deleted again at once.
+    pub fn expired_files(&self) -> usize {
+        let (mut left, mut expired) = (vec![Child::Directory(0)], 0);
+        while let Some(child) = left.pop() {
+            match child {
+                Child::Directory(directory) => left.extend(self.directories[directory].entries.values()),
+                Child::File(file) => expired += usize::from(steps::has_passed(self.files[file].expiry)),
+            }
+        }
+        expired
     }
 
     /// After the last archive: give the directories their attributes, and let files expire as they would have.

@@ -73,6 +73,9 @@ pub struct RestoreArgs {
     /// Do so even if a database seems to run there, or the backup is of only a part of that directory, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
+    /// Restore files without their expiries, so that expired files stay too
+    #[arg(long)]
+    pub no_expiry: bool,
     /// Only list what would appear, change and disappear
     #[arg(long)]
     pub dry_run: bool,

@@ -73,6 +73,7 @@ fn replacement(args: &RestoreArgs, escaped_target: &str) -> String {
     words.extend(args.then.iter().map(|increment| format!("--then {}", shell_word(increment))));
     words.extend(args.only.iter().map(|only| format!("--only {}", bash_word(&escaped(only)))));
     words.extend(args.schedules.then(|| "--schedules".into()));
+    words.extend(args.no_expiry.then(|| "--no-expiry".into()));
     words.extend(args.dry_run.then(|| "--dry-run".into()));
     words.join(" ") + " --replace"
 }

@@ -47,6 +47,7 @@ async fn run(
     if let Some(directory) = &args.only {
         sources = sources::select(sources, directory).await?;
     }
+    sources.iter_mut().for_each(|source| source.drops_expiries = args.no_expiry);
     if args.dry_run {
         return dry_run(tree, path, entry, sources, output).await;
     }
@@ -56,12 +57,15 @@ async fn run(
     let former_place = plan.former_place(is_return);
     let staging = Staging::create(tree, plan, Existing::of(args.replace, false), console::warn).await?;
     let upload = staging.upload(archives == 1 || args.only.is_some());
-    let members = Box::pin(staging.complete(load(upload, sources), &mut signals)).await?;
+    let mut expired = 0;
+    let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut signals)).await?;
+    report::warn_of_expired(expired);
     let users = report::warn_of_users(tree, &former_place, replaces).await;
     if args.schedules {
         restore_schedules(tree, path, &last.map(|last| last.schedules).unwrap_or_default()).await?;
     }
-    output.show(&output::with_path(path, json!({ "entry": entry, "members": members, "still_used_by": users })), || {
+    let object = json!({ "entry": entry, "members": members, "expired": expired, "still_used_by": users });
+    output.show(&output::with_path(path, object), || {
         let as_of = entry.map(|entry| format!(" as of entry {entry}")).unwrap_or_default();
         let in_archives = if archives > 1 { format!(" in {archives} archives") } else { String::new() };
         format!("{} is restored{as_of}: {members} names{in_archives}", output::for_stdout(path.as_bytes()))
@@ -83,11 +87,13 @@ async fn dry_run(
             preview.add(item).map_err(|failed| failed.in_archive(&name))?;
         }
     }
+    let expired = preview.expired_files();
     let effects = preview.effects(tree, path).await.map_err(|failure| ExitError::call("compare", path, &failure))?;
     if !output.json {
         report::print(&effects)?;
     }
-    let object = json!({ "entry": entry, "dry_run": true, "changes": report::objects(&effects) });
+    report::warn_of_expired(expired);
+    let object = json!({ "entry": entry, "dry_run": true, "expired": expired, "changes": report::objects(&effects) });
     output.show(&output::with_path(path, object), || report::summary(&effects))
 }
 
@@ -113,7 +119,7 @@ impl Observer for Signals {
 }
 
 /// Create everything in the hidden directory, and verify the archives.
-async fn load(mut upload: Upload, sources: Vec<OpenArchive>) -> Result<(u64, Top), Error> {
+async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize) -> Result<(u64, Top), Error> {
     let (mut members, mut bytes, mut last) = (0, 0, String::new());
     let mut progress = Progress::new();
     for source in sources {
@@ -128,5 +134,6 @@ async fn load(mut upload: Upload, sources: Vec<OpenArchive>) -> Result<(u64, Top
         }
         upload.end_archive().await.map_err(failed)?;
     }
+    *expired = upload.expired_files();
     Ok((members, upload.finish().await.map_err(|failed| failed.in_archive(&last))?))
 }

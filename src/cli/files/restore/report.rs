@@ -44,6 +44,15 @@ pub fn summary(effects: &[Effect]) -> String {
     format!("dry run: {appear} would appear, {change} would change, {disappear} would disappear")
 }
 
+pub fn warn_of_expired(files: usize) {
+    if files > 0 {
+        warn(&format!(
+            "files that have expired since the backup: {files}. The cluster deletes them again, unless they leave their \
+             folder for temporary files; to keep them, restore with --no-expiry"
+        ));
+    }
+}
+
 fn word(effect: &Effect) -> &'static str {
     match effect.kind {
         EffectKind::Appear => "appear",

@@ -1,7 +1,7 @@
 //! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
 
 use crate::archive::{Item, Kind, Member, Reader, Start};
-use crate::backup::restore::{Selection, Survey};
+use crate::backup::restore::{Selection, Survey, drop_expiry};
 use crate::backup::series;
 use crate::cli::args::RestoreArgs;
 use crate::cli::files::input::Input;
@@ -23,6 +23,7 @@ pub struct OpenArchive {
     pub name: String,
     /// `None`: it is not a backup.
     pub start: Option<Start>,
+    pub drops_expiries: bool,
     path: PathBuf,
     reader: Reader,
     /// Set if only a part is read.
@@ -118,7 +119,14 @@ pub fn data_bytes(item: &Item) -> u64 {
 fn open(path: &Path) -> ExitResult<OpenArchive> {
     let Input { source, name } = Input::open(path)?;
     let reader = Reader::open(source).map_err(|why| unusable(&name, &why))?;
-    Ok(OpenArchive { name, start: reader.start.clone(), path: path.into(), reader, selection: None })
+    Ok(OpenArchive {
+        name,
+        start: reader.start.clone(),
+        path: path.into(),
+        reader,
+        selection: None,
+        drops_expiries: false,
+    })
 }
 
 fn unusable(name: &str, why: &str) -> Error {
@@ -127,14 +135,17 @@ fn unusable(name: &str, why: &str) -> Error {
 
 impl OpenArchive {
     pub fn read(self) -> Items {
-        let OpenArchive { name, start, mut reader, mut selection, .. } = self;
+        let OpenArchive { name, start, mut reader, mut selection, drops_expiries, .. } = self;
         let (sender, received) = channel(AHEAD);
         std::thread::spawn(move || {
             loop {
-                let next = match &mut selection {
+                let mut next = match &mut selection {
                     Some(selection) => selection.next_item(&mut reader),
                     None => reader.next_item(),
                 };
+                if drops_expiries && let Ok(Some(Item::Member(member, _))) = &mut next {
+                    drop_expiry(&mut member.xattrs);
+                }
                 let is_last = !matches!(next, Ok(Some(_)));
                 if sender.blocking_send(next).is_err() || is_last {
                     return;
