@@ -226,6 +226,29 @@ fn busy_borrowers_cannot_take_turns_to_keep_others_waiting() {
     assert_eq!(borrows_again, [false, true]);
 }
 
+/// Holds [E3], [L6].
+#[test]
+fn an_expiry_recalls_once_and_is_no_rival_until_a_secret_is_late() {
+    let mut fs = TestFs::with_newest_format();
+    let folder = fs.directory("tmp");
+    fs.run(Command::SetUnchangedTtl { ino: folder, ttl_ns: SECOND }).unwrap();
+    let [busy, _, secret] = ["busy", "idle", "secret"].map(|at| fs.make_in(folder, at, NewNode::File));
+    fs.run(Command::SetExpiry { ino: secret, expiry: ExpiryChange::After { ns: 5 * SECOND } }).unwrap();
+    let mut borrower = Borrower::new(&mut fs);
+    assert!(borrower.borrow(&mut fs, &[folder]));
+    borrower.run(&mut fs, USER, &Command::Append { ino: busy, length: 1 }).unwrap().unwrap();
+    let rounds = [(); 4].map(|()| {
+        fs.now += 2 * SECOND;
+        fs.propose(Command::Tick).unwrap();
+        let proposed = fs.due(ClusterTime(fs.now)).into_iter().filter_map(|due| fs.propose(due).err()).count();
+        (proposed, fs.state.deserves_courtesy(borrower.shadow.session()))
+    });
+    assert_eq!(rounds, [(1, true), (0, true), (0, true), (1, false)]);
+    borrower.give_back(&mut fs);
+    fs.expire_until(fs.now);
+    assert_eq!(fs.names(folder), [("busy".into(), 1)], "the queued write counts");
+}
+
 /// It has a limited key, and so does not get the lifetime that it asks for.
 ///
 /// Holds [L6].

@@ -14,6 +14,7 @@ mod anything;
 mod bytes;
 mod clocks;
 mod delegations;
+mod drafts;
 mod endings;
 mod events;
 mod exactly_once;
