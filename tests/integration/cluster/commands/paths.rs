@@ -17,3 +17,13 @@ fn a_path_that_may_mean_something_else_changes_nothing() {
 fn reading_follows_links_within_the_limit_of_the_key() {
     script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("paths/links.sh"));
 }
+
+#[test]
+fn each_spelling_on_each_mount_or_its_advice_reaches_the_meant_file() {
+    script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("paths/spellings.sh"));
+}
+
+#[test]
+fn a_mount_names_its_cluster_and_grants_no_rights() {
+    script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("paths/clusters.sh"));
+}

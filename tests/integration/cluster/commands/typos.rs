@@ -34,8 +34,3 @@ fn the_subcommands_of_a_node_read_its_settings() {
 fn a_node_can_be_prepared_for_another_machine() {
     script(&Cluster::start(1, []), include_str!("typos/other-machine.sh"));
 }
-
-#[test]
-fn a_path_through_a_mount_gets_a_hint() {
-    script(&Cluster::start(1, [1]), include_str!("typos/mount-paths.sh"));
-}

@@ -28,7 +28,7 @@ refused circle keelfs read /loop
 # `watch` suggests the right path, instead of a path through a link or a mount point.
 keelfs watch /current/new 2>link.log &
 pids+=($!)
-keelfs watch "$PWD/mnt1/live" 2>mount.log &
+keelfs watch "$PWD/mnt1/team/live" 2>mount.log &
 pids+=($!)
 soon grep 'watch /live/new' link.log
 soon grep 'mean /live' mount.log

@@ -1,0 +1,54 @@
+# needs: root mounts
+unset KEELFS_NODES
+mkdir -p mnt1/site/d mnt1/private other
+echo first | tee mnt1/site/f mnt1/private/f
+keelfs init --data other/data --address "$NODE2"
+served other --data other/data
+other_node=$!
+mounted other/mnt "$NODE2" -o hard
+mkdir other/mnt/site
+echo second >other/mnt/site/f
+
+is first env -C mnt1/site keelfs read /site/f
+is second env -C other/mnt keelfs read /site/f
+is second keelfs read other/mnt/site/f
+says leader env -C mnt1/site keelfs cluster status
+refused 'another cluster' keelfs rm other/mnt/site/f --dir cluster
+refused 'another cluster' keelfs mv other/mnt/site/f mnt1/site/g
+refused 'another cluster' keelfs mv /site/f other/mnt/site/g
+refused 'no such' keelfs read "$PWD/other/mnt/site/f"
+no_match 'did you mean' said
+says 'would be lost' keelfs backup --to mnt1/saved.tar
+keelfs backup --to other/mnt/saved.tar 2>said
+test ! -s said
+
+# The certificate decides, not the mount.
+keelfs keys client cluster/keys/authority scope --path /site
+is first keelfs read mnt1/site/f --tls scope
+refused 'scoped to /site' keelfs read mnt1/private/f --tls scope
+chmod 755 .
+cp "$(readlink -f bin/keelfs)" bin/for-users
+refused -tls setpriv --reuid 1000 --regid 1000 --clear-groups bin/for-users read mnt1/private/f
+
+# The kernel still takes a moved directory for the one that now has its path.
+refused moved env -C mnt1/site/d sh -c 'keelfs mv /site/d /e && keelfs mkdir -p /site/d/x && keelfs rm -r x'
+refused dot env -C mnt1/site/d keelfs rm -r ..
+refused empty env -C mnt1/site keelfs rm -r ''
+ln -s mnt1/site link
+refused 'no mount' keelfs rm -r link
+is 'd f' on_one_line keelfs ls link/
+says 'new means /new' env -C mnt1/site keelfs txn --write new=/dev/null
+
+exec 8>mnt1/lock
+flock 8
+keelfs lock /lock --timeout 5s -- true 2>waiting 8>&- &
+pids+=($!)
+soon grep 'use --wait' waiting
+exec 8>&-
+
+# This mount waits for ever.
+cd other/mnt/site || exit
+kill -STOP "$other_node"
+exits_with 5 keelfs status --timeout 1s
+exits_with 5 keelfs read missing --timeout 1s
+kill -CONT "$other_node"
