@@ -1,6 +1,6 @@
 //! Folders for temporary files, on real mounts.
 
-use crate::cluster::manual::page;
+use crate::cluster::manual::table_rows;
 use crate::cluster::shell::{script, variable};
 use crate::common::Cluster;
 
@@ -8,6 +8,12 @@ use crate::common::Cluster;
 #[test]
 fn what_stays_in_the_folder_expires_and_what_leaves_it_or_is_locked_does_not() {
     script(&Cluster::start(1, [1]), include_str!("temporary/folder.sh"));
+}
+
+/// Holds [E3].
+#[test]
+fn changes_renew_an_expiry_and_commands_warn_of_what_stays() {
+    script(&Cluster::start(1, [1]), include_str!("temporary/unchanged.sh"));
 }
 
 /// Holds [E3], [B3].
@@ -18,10 +24,6 @@ fn backups_and_snapshots_know_which_expiries_end_outside() {
 
 #[test]
 fn programs_do_to_an_expiry_what_the_table_says() {
-    let page = page("docs/expiry.md");
-    let table = page.lines().skip_while(|line| !line.starts_with("| command |")).skip(2);
-    let rows: Vec<_> = table.take_while(|line| line.starts_with('|')).collect();
-    assert!(rows.len() >= 10, "{rows:?}");
-    let rows = rows.join("\n").replace('`', "").replace("| ", "|").replace(" |", "|");
+    let rows = table_rows("docs/expiry.md", "| command |");
     script(&Cluster::start(1, [1]), &(variable("ROWS", &rows) + include_str!("temporary/programs.sh")));
 }

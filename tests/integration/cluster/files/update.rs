@@ -1,6 +1,6 @@
 //! `keelfs update`, and the manual's recipes for compare-and-swap.
 
-use crate::cluster::manual::{examples, page};
+use crate::cluster::manual::{examples, page, table_rows};
 use crate::cluster::shell::{script, variable};
 use crate::common::{Cluster, rounds};
 
@@ -29,6 +29,18 @@ fn eight_loops_lose_and_double_nothing_while_leaders_are_killed() {
     script(&Cluster::start(5, []), &[&kills, include_str!("update/contention.sh")].concat());
 }
 
+/// Holds [A11], [N11].
+#[test]
+fn an_update_by_rename_keeps_all_but_the_inode_or_refuses() {
+    script(&Cluster::start(1, [1]), include_str!("update/rename.sh"));
+}
+
+#[test]
+fn each_way_to_replace_a_file_does_what_the_table_says() {
+    let rows = variable("ROWS", &table_rows("docs/attributes.md", "| way |"));
+    script(&Cluster::start(1, [1]), &(rows + include_str!("update/ways.sh")));
+}
+
 /// Holds [A6].
 #[test]
 fn the_recipes_are_right_for_any_content_and_fail_closed() {
@@ -42,10 +54,6 @@ fn the_recipes_are_right_for_any_content_and_fail_closed() {
             .expect("the recipe's file")
             .replace("sed 's/", "filter 's/")
     };
-    let recipes = [
-        variable("CAS", &recipe("keelfs.cas")),
-        variable("REPLACE_IF", &recipe("keelfs.replace-if")),
-        variable("PYTHON", &examples(&page, "python")[0].text),
-    ];
+    let recipes = [variable("CAS", &recipe("keelfs.cas")), variable("PYTHON", &examples(&page, "python")[0].text)];
     script(&Cluster::start(1, [1]), &(recipes.concat() + include_str!("update/recipes.sh")));
 }

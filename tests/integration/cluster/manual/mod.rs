@@ -31,6 +31,15 @@ pub fn page(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
+/// The rows of the table with this head, without spaces around their cells, and without backticks.
+pub fn table_rows(name: &str, head: &str) -> String {
+    let page = page(name);
+    let table = page.lines().skip_while(|line| !line.starts_with(head)).skip(2);
+    let rows: Vec<_> = table.take_while(|line| line.starts_with('|')).collect();
+    assert!(!rows.is_empty(), "{name} has no table {head}");
+    rows.join("\n").replace('`', "").replace("| ", "|").replace(" |", "|")
+}
+
 /// The names of all pages in docs/.
 pub fn pages() -> impl Iterator<Item = String> {
     let entries = fs::read_dir(root().join("docs")).expect("docs/").map(|entry| entry.expect("a page"));

@@ -1,4 +1,5 @@
 # Each loop appends numbered lines to two files, of which one is too large for a single attribute. $KILLS leaders die meanwhile.
+# Every second loop updates by rename.
 # needs: mounts
 
 all=$NODE1,$NODE2,$NODE3,$NODE4,$NODE5
@@ -11,13 +12,14 @@ cp padding m0/d/large
 
 # loop NUMBER: records each update that has succeeded. Any failure ends the loop, and fails the test.
 loop() {
-    local line=0 file
+    local line=0 file flags=(--create)
+    [ $(($1 % 2)) = 0 ] || flags+=(--rename)
     set +x
     until [ -e stop ]; do
         line=$((line + 1))
         file=small
         [ $((line % 4)) != 0 ] || file=large
-        keelfs update "m$(($1 % 3))/d/$file" --create --timeout 5min --json -- sh -c "cat; echo $1-$line" >>"tries-$1"
+        keelfs update "m$(($1 % 3))/d/$file" "${flags[@]}" --timeout 5min --json -- sh -c "cat; echo $1-$line" >>"tries-$1"
         echo "$1-$line" >>"made-$file"
     done
 }

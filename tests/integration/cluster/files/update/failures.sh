@@ -1,4 +1,4 @@
-# needs: root mounts
+# needs: root mounts python3
 mkdir mnt1/d
 echo old >mnt1/d/file
 version=$(attribute version mnt1/d/file)
@@ -22,6 +22,8 @@ for file in mnt1/d/file mnt1/d/new; do
     fails 1 'cannot be started' "$file" --create -- no-such-program
     fails 1 'limited to 64M' "$file" --create -- yes
 done
+fails 1 'must be a filter' mnt1/d/file --ttl 1h -- true
+fails 1 'must be a filter' mnt1/d/file --rename -- true
 fails 4 'add --create' mnt1/d/new -- cat
 fails 4 'its directory does not exist' mnt1/d/missing/new --create -- cat
 fails 1 'not a regular file' mnt1/d -- cat
@@ -47,9 +49,19 @@ UPDATE=(keelfs update)
 test ! -e ran -a ! -e missing
 is old cat local
 
+# A layer passes the attributes on.
+mkdir layer empty
+mount -t overlay -o "lowerdir=$PWD/mnt1/d:$PWD/empty" layer layer
+exec 8<layer/file
+umount --lazy layer
+fails 1 'not on a keelfs mount' /dev/fd/8 -- cat
+refused 'not on a keelfs mount' keelfs sync /dev/fd/8
+exec 8<&-
+
 set_attribute quota 10K mnt1/d
 for size in 20000 200000 2000000; do
     fails 1 'quota exceeded' mnt1/d/file -- head -c "$size" /dev/zero
+    fails 1 'quota exceeded' mnt1/d/file --rename -- head -c "$size" /dev/zero
     fails 1 'quota exceeded' mnt1/d/new --create -- head -c "$size" /dev/zero
 done
 set_attribute quota 0 mnt1/d
@@ -70,3 +82,16 @@ done
 # A rival that always wins.
 exits_with 3 keelfs update mnt1/d/file --timeout 0 -- sh -c 'echo mine; echo theirs >>mnt1/d/file'
 is 'old theirs' on_one_line cat mnt1/d/file
+
+# A command that edits the file itself runs once. Only a filter can empty the file.
+refused 'that edit stays' keelfs update mnt1/d/file -- sed -i s/old/older/ mnt1/d/file
+is 'older theirs' on_one_line cat mnt1/d/file
+says 'becomes empty' keelfs update mnt1/d/file -- sed d /dev/stdin
+keelfs update mnt1/d/file -- true
+refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'echo once >>mnt1/d/file'
+is once cat mnt1/d/file
+
+# Other programs have used up the memory for parts. Each id counts as 64 KiB.
+crowd='import os; [os.setxattr("mnt1/d/file", "keelfs.stage", b"%d 0\n" % id) for id in range(4000)]; print("x" * 60_000_000)'
+exits_with 1 keelfs update mnt1/d/file --timeout 0 -- python3 -c "$crowd" 2>said
+has_said "the mount's memory"

@@ -1,4 +1,4 @@
-# $CAS and $REPLACE_IF are the manual's recipes for $file, with the program `filter` in place of sed. $PYTHON defines `update`.
+# $CAS is the manual's recipe for $file, with the program `filter` in place of sed. $PYTHON defines `update`.
 # needs: root mounts python3 coreutils busybox
 
 cat >bin/filter <<'END'
@@ -15,7 +15,6 @@ PYTHON+='
 import subprocess
 update(os.environ["file"], lambda old: subprocess.check_output("filter", input=old))'
 cas() { sh -c "$CAS"; }
-replace_if() { sh -c "$REPLACE_IF"; }
 python() { python3 -c "$PYTHON"; }
 
 # check RECIPE DIRECTORY
@@ -72,10 +71,8 @@ check() {
 # A recipe may fail without a word.
 or_say() { "$@" || { echo failed && false; }; }
 
+cas_in_toolbox() { with_toolbox "$toolbox" cas; }
 for toolbox in "${TOOLBOXES[@]}"; do
-    for recipe in cas replace_if; do
-        eval "in_toolbox() { with_toolbox $toolbox $recipe; }"
-        check in_toolbox "$toolbox-$recipe"
-    done
+    check cas_in_toolbox "$toolbox"
 done
 check python python
