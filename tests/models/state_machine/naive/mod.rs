@@ -122,8 +122,9 @@ impl Naive {
         if let Some(outcome) = standing.outcomes.get(&request.sequence) {
             return outcome.clone();
         }
+        let existing: Vec<Ino> = self.nodes.keys().copied().collect();
         let outcome = self.within_quotas(|naive| naive.execute(&request.command, body));
-        self.renew_what_has_changed(&request.command);
+        self.renew_what_has_changed(&request.command, &existing);
         if let Some(standing) = self.sessions.get_mut(&request.session) {
             standing.outcomes.insert(request.sequence, outcome.clone());
         }

@@ -79,11 +79,11 @@ impl Naive {
         }
     }
 
-    pub(super) fn renew_what_has_changed(&mut self, command: &Command) {
+    pub(super) fn renew_what_has_changed(&mut self, command: &Command, existing: &[Ino]) {
         if matches!(command, Command::SetExpiry { .. } | Command::SetNamelessExpiry { .. } | Command::CloseSession) {
             return;
         }
-        for (ino, places) in self.folders_by_name() {
+        for (ino, places) in self.folders_by_name().into_iter().filter(|(ino, _)| existing.contains(ino)) {
             let folder = places.iter().min().and_then(|(_, folder)| self.nodes.get(folder.as_ref()?));
             let renewed = folder.filter(|folder| folder.renews).and_then(|folder| Some(self.now + folder.default_ttl?));
             if let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.change == self.index) {
