@@ -1,7 +1,8 @@
 //! `keelfs read`, `keelfs write` and `keelfs cas`.
 
 use super::input::Input;
-use super::ttl::warn_of_removal;
+use super::stat::show_version;
+use super::ttl::{warn_of_removal, warn_of_snapshots};
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{modes, paths, resolve};
@@ -76,7 +77,9 @@ async fn put(path: &GivenPath, args: &ContentArgs, version: Option<u64>, output:
     remote
         .with_tree(async |client| {
             paths::check_file(client, path).await?;
-            warn_of_removal(client, args.ttl.is_none().then_some(path), Box::pin(write(client))).await
+            warn_of_removal(client, args.ttl.is_none().then_some(path), Box::pin(write(client))).await?;
+            Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
+            Ok(())
         })
         .await
 }
@@ -87,8 +90,4 @@ fn mismatch(wanted: u64, current: u64) -> String {
         (0, _) => format!("it exists with version {current}, and version 0 requires that it does not"),
         _ => format!("its version is {current}, not {wanted}; it was changed in the meantime"),
     }
-}
-
-pub fn show_version(output: Output, path: &TreePath, version: u64) -> ExitResult {
-    output.show(&with_path(path, json!({ "version": version })), || version.to_string())
 }

@@ -1,6 +1,5 @@
 //! `keelfs stat`
 
-use super::contents::show_version;
 use crate::cli::args::StatArgs;
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{paths, resolve};
@@ -20,6 +19,10 @@ pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
     let found = client.on_file(real, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
     let (file, ttl) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
     output.show(&stat_json(path, &file, ttl), || stat_text(path, &file, ttl))
+}
+
+pub fn show_version(output: Output, path: &TreePath, version: u64) -> ExitResult {
+    output.show(&with_path(path, json!({ "version": version })), || version.to_string())
 }
 
 fn stat_json(path: &TreePath, file: &Attributes, ttl: Option<u64>) -> serde_json::Value {

@@ -26,6 +26,7 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
         if let Some(warning) = Box::pin(misunderstanding(client, path, args.duration)).await {
             warn(&warning);
         }
+        Box::pin(warn_of_snapshots(client, path, args.duration)).await;
         Ok(seconds)
     };
     let seconds = cluster.with_tree(set_and_read).await?;
@@ -48,12 +49,17 @@ async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) ->
             let default = client.default_ttl(path).await.ok()??;
             Some(format!("new files in {path} expire by its default-ttl, '{default}'; --recursive lists them"))
         }
-        _ if is_to_expire => {
-            let versions = client.versions(path.as_ref(), false).await.ok()?;
-            let is_kept = versions.iter().any(|version| !version.snapshots.is_empty());
-            is_kept.then(|| format!("earlier snapshots keep {path} after its expiry; `keelfs history` lists them"))
-        }
         _ => None,
+    }
+}
+
+/// `set`: the new time to live of the file.
+pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl>) {
+    if set.is_some_and(|ttl| ttl.ns > 0)
+        && let Ok(versions) = client.versions(path.as_ref(), false).await
+        && versions.iter().any(|version| !version.snapshots.is_empty())
+    {
+        warn(&format!("earlier snapshots keep {path} after its expiry; `keelfs history` lists them"));
     }
 }
 

@@ -63,5 +63,6 @@ ln -s secret mnt1/link
 keelfs snapshot create before
 says 'not of its target' keelfs ttl /link 1h
 says 'snapshots keep' keelfs ttl /secret 1h
+says 'snapshots keep' keelfs write /secret --ttl 1h </dev/null
 says 'once it is empty' keelfs ttl /kept 1h
 says '3600 unchanged' keelfs ttl /team
