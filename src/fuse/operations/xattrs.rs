@@ -83,8 +83,10 @@ impl Call {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
             // A folder also deletes in subdirectories to which the caller has no access.
-            Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } => {
-                self.check_owner_strictly(&self.ask_for_change(ask::attributes(ino)).await?)?;
+            Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
+                if !matches!(command, Command::SetDefaultTtl { .. }) || self.is_temporary_folder(ino).await? {
+                    self.check_owner_strictly(&self.ask_for_change(ask::attributes(ino)).await?)?;
+                }
                 self.submit(command).await.map(drop)
             }
             // A file of `O_TMPFILE` can so appear together with its expiry.
@@ -97,6 +99,14 @@ impl Call {
                 self.submit_with(command, body).await.map(drop)
             }
             command => self.submit_with(command, body).await.map(drop),
+        }
+    }
+
+    /// Only the `default-ttl` of such a folder has a word after its duration.
+    async fn is_temporary_folder(&self, ino: Ino) -> Result<bool, Errno> {
+        match self.ask_for_change(ask::xattr(ino, "user.keelfs.default-ttl".into())).await {
+            Err(errno) if errno == Errno::ENODATA => Ok(false),
+            value => Ok(value?.contains(&b' ')),
         }
     }
 
@@ -179,7 +189,7 @@ impl Call {
         let command = syntax::remove_attribute(ino, name.as_bytes()).map_err(|refusal| of_refusal(&refusal))?;
         self.check_quota_change(&command)?;
         self.check_xattr_change(ino, name).await?;
-        self.submit(command).await.map(drop)
+        self.submit_attribute(ino, command, Bytes::new()).await
     }
 
     /// A new access list clears the setgid bit, unless the caller is in the file's group or has the capability. The

@@ -55,6 +55,10 @@ mkdir -m 777 mnt1/team
 as_user() { setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.keelfs.default-ttl -v "$1" mnt1/team; }
 refused 'not permitted' as_user '1h inside'
 refused 'not permitted' as_user '1h unchanged'
+as_user 1h
+set_attribute default-ttl '9h unchanged' mnt1/team
+refused 'not permitted' as_user 1h
+refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -x user.keelfs.default-ttl mnt1/team
 chown 1000 mnt1/team
 as_user '1h unchanged'
 
