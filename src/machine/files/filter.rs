@@ -13,11 +13,19 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 use std::time::UNIX_EPOCH;
 
-/// Returns the output of the command, if the command has succeeded. `None`: it has neither read nor printed anything.
-pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+/// What a successful command has done.
+pub struct Filtered {
+    pub output: Vec<u8>,
+    pub has_read: bool,
+    /// What the command and its children have written besides the output. 0 if the kernel does not count it.
+    pub other_bytes: u64,
+}
+
+pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Filtered> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
     let mut input = in_memory(input)?;
+    let written_before = bytes_written();
     let mut child = start(Command::new(program).args(arguments), input.try_clone()?)
         .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
     let output = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?, bytes_max);
@@ -28,11 +36,18 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Opt
     let output = output?;
     // A command that opens /dev/stdin, or maps its input, does not move the position.
     let has_read = input.stream_position()? > 0 || input.metadata()?.accessed()? != UNIX_EPOCH;
+    let other_bytes = bytes_written().saturating_sub(written_before + output.len() as u64);
     match (status.code(), status.signal()) {
-        (Some(0), _) => Ok((has_read || !output.is_empty()).then_some(output)),
+        (Some(0), _) => Ok(Filtered { output, has_read, other_bytes }),
         (Some(code), _) => Err(failed(format!("has failed with exit code {code}"))),
         (None, signal) => Err(failed(format!("was killed by signal {}", signal.unwrap_or_default()))),
     }
+}
+
+/// By this process, and by the children that it has waited for.
+fn bytes_written() -> u64 {
+    let counts = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    counts.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
 }
 
 /// Read to the end, unless there are more than `bytes_max` bytes.

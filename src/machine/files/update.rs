@@ -4,6 +4,7 @@
 //! process has left the file unchanged.
 
 use super::draft::{self, Draft};
+use super::filter::Filtered;
 use super::swap::Swap;
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
@@ -17,7 +18,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
@@ -25,9 +26,9 @@ const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
-const NO_FILTER: &str = "the command has neither read nor printed anything, which would empty the file. It must be a \
-    filter, which reads the content from standard input and prints the new content, such as `sed s/a/b/` or `cat`. If \
-    the command has edited the file itself, that edit stays; run such commands under `flock` instead";
+const FILTER_ADVICE: &str = "It must be a filter, which reads the content from standard input and prints the new content, \
+    such as `sed s/a/b/` or `cat`. If the command has edited the file itself, that edit stays; run such commands under \
+    `flock` instead";
 
 pub struct Update {
     pub path: PathBuf,
@@ -47,7 +48,8 @@ enum Miss {
     Conflict,
     /// The mount has no memory for a large content just now.
     Crowded,
-    NoFilter,
+    /// What the command has done instead.
+    NoFilter(&'static str),
     Unchanged(io::Error),
     Unknown(io::Error),
 }
@@ -78,7 +80,9 @@ impl Update {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
                 }
                 Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
-                Err(Miss::NoFilter) => return Err(self.error(Exit::Failed, NO_FILTER)),
+                Err(Miss::NoFilter(what)) => {
+                    return Err(self.error(Exit::Failed, &format!("the command {what}. {FILTER_ADVICE}")));
+                }
                 Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
             };
             let left = self.timeout.saturating_sub(began.elapsed());
@@ -144,15 +148,37 @@ impl Update {
     }
 
     fn filter(&self, old: &[u8]) -> Result<Vec<u8>, Miss> {
-        match filter::run(&self.command, old, self.bytes_max())? {
-            // The command may have filled an empty file itself.
-            None if !old.is_empty() || self.path.metadata().is_ok_and(|file| file.len() > 0) => Err(Miss::NoFilter),
-            Some(new) if new.is_empty() && !old.is_empty() => {
-                warn(&format!("the command has printed nothing, so {} becomes empty", shell_word(&self.path)));
-                Ok(new)
-            }
-            new => Ok(new.unwrap_or_default()),
+        let Filtered { output, has_read, other_bytes } = filter::run(&self.command, old, self.bytes_max())?;
+        let is_silent = !has_read && output.is_empty();
+        if is_silent && !old.is_empty() {
+            return Err(Miss::NoFilter("has neither read nor printed anything, which would empty the file"));
         }
+        let is_named = self.is_named_by_command();
+        if (is_silent || is_named) && self.seems_edited(old, other_bytes) {
+            return Err(Miss::NoFilter("seems to write to the file"));
+        }
+        let file = shell_word(&self.path);
+        if output.is_empty() && !old.is_empty() {
+            warn(&format!("the command has printed nothing, so {file} becomes empty"));
+        } else if is_named && !has_read {
+            warn(&format!(
+                "the command's output replaces {file}; a filter reads standard input, and needs no file name"
+            ));
+        }
+        Ok(output)
+    }
+
+    fn is_named_by_command(&self) -> bool {
+        let mut words = self.command.iter().skip(1).map(Path::new);
+        words.any(|word| {
+            word.file_name() == self.path.file_name() && word.canonicalize().ok() == self.path.canonicalize().ok()
+        })
+    }
+
+    /// Tells `rustfmt -v FILE` from `jq . FILE` beside a rival: only the former has written a content elsewhere.
+    fn seems_edited(&self, old: &[u8], other_bytes: u64) -> bool {
+        let read = || filter::read_content(open(&self.path, File::options().read(true))?, self.bytes_max());
+        other_bytes > 0 && read().is_ok_and(|now| now != old && other_bytes >= now.len().min(old.len()) as u64)
     }
 
     fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {

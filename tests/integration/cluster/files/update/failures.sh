@@ -90,6 +90,15 @@ says 'becomes empty' keelfs update mnt1/d/file -- sed d /dev/stdin
 keelfs update mnt1/d/file -- true
 refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'echo once >>mnt1/d/file'
 is once cat mnt1/d/file
+refused 'that edit stays' keelfs update mnt1/d/file -- sed -i 's/once/edited/w /dev/stdout' mnt1/d/file
+refused 'that edit stays' keelfs update mnt1/d/file -- tee -a mnt1/d/file
+is 'edited edited' on_one_line cat mnt1/d/file
+
+# A command that only reads the file by its name is repeated after a conflict.
+mkfifo pause
+{ echo rival >mnt1/d/file; rm pause; touch pause; } 8>pause &
+says 'needs no file name' keelfs update mnt1/d/file -- cat mnt1/d/file pause
+is rival cat mnt1/d/file
 
 # Other programs have used up the memory for parts. Each id counts as 64 KiB.
 crowd='import os; [os.setxattr("mnt1/d/file", "keelfs.stage", b"%d 0\n" % id) for id in range(4000)]; print("x" * 60_000_000)'
