@@ -39,8 +39,8 @@ impl State {
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }
-            // Only root sees the attributes `trusted.*`.
-            if old.xattr_bytes > draft.xattr_bytes {
+            // Only root sees the attributes `trusted.*`, and a user namespace shows all unmapped ids alike.
+            if old.xattr_bytes > draft.xattr_bytes || (old.uid, old.gid) != (draft.uid, draft.gid) {
                 return Err(Refusal::NotPermitted);
             }
             // The attribute `expires` is rounded to seconds, and no file may expire early.

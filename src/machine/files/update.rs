@@ -18,6 +18,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -195,8 +196,9 @@ impl Update {
             draft.link()?;
         }
         let Err(why) = swap.make(&self.path) else {
-            // The kernel has told the watchers on this mount only `IN_ATTRIB` or `IN_CREATE`. This adds `IN_CLOSE_WRITE`.
-            if !matches!(swap, Swap::Rename(_)) {
+            // The kernel has told the watchers on this mount only of an attribute or a name. This adds `IN_CLOSE_WRITE`.
+            // But nobody could start a program meanwhile.
+            if !self.renames || self.path.metadata().is_ok_and(|file| file.mode() & 0o111 == 0) {
                 _ = open(&self.path, File::options().write(true));
             }
             return Ok(());
@@ -205,7 +207,7 @@ impl Update {
             // Without /proc, no link can be made.
             Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => Miss::Unchanged(why),
             Some(libc::EPERM) if matches!(swap, Swap::Rename(_)) => {
-                refused("you may not replace it, or cannot see all its attributes; update it without --rename")
+                refused("you may not replace it, or cannot see its owner or attributes; update it without --rename")
             }
             Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => Miss::Conflict,
             Some(

@@ -43,6 +43,10 @@ for file in mnt1/open/{foreign,hidden,ephemeral} mnt1/closed; do
 done
 as_user mnt1/open/own
 is new cat mnt1/open/own
+mkdir -m 2777 mnt1/groups
+chgrp 50 mnt1/groups
+install -m 666 -g 60 /dev/null mnt1/groups/file
+refused 'without --rename' unshare --map-root-user keelfs update mnt1/groups/file --rename -- cat
 touch volume
 refused 'mount point' unshare --mount sh -c 'mount --bind mnt1/closed volume && keelfs update volume --rename -- cat'
 
