@@ -124,13 +124,22 @@ pub fn local_path(path: &TreePath) -> Option<PathBuf> {
 pub fn is_on_keelfs(file: &File) -> io::Result<bool> {
     let device = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     let device = (device.stx_dev_major, device.stx_dev_minor);
-    // A chroot may hide the mount from the table.
-    let origin = || read_origin(|value| fgetxattr(file, Origin::ATTRIBUTE, value));
-    Ok(our_mounts().any(|entry| entry.device == device) || origin().is_some_and(|origin| origin.device == Some(device)))
+    if let Some(entry) = mounts().find(|entry| entry.device == device) {
+        return Ok(entry.is_ours());
+    }
+    // A chroot may hide the mount from the table. A mount of an earlier release has no origin.
+    Ok(match read_origin(|value| fgetxattr(file, Origin::ATTRIBUTE, value)) {
+        Some(origin) => origin.device == Some(device),
+        None => fgetxattr(file, "keelfs.version", &mut [0_u8; 0]).is_ok(),
+    })
+}
+
+fn mounts() -> impl Iterator<Item = MountInfo> {
+    MountInfo::all_of(Path::new("/proc/thread-self")).into_iter()
 }
 
 fn our_mounts() -> impl Iterator<Item = MountInfo> {
-    MountInfo::all_of(Path::new("/proc/thread-self")).into_iter().filter(MountInfo::is_ours)
+    mounts().filter(MountInfo::is_ours)
 }
 
 fn origin_at(path: PathBuf) -> Option<Origin> {
