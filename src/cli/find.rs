@@ -88,12 +88,13 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> E
 
 /// The cluster of a mount, with the keys that the caller would have for it anyway.
 fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
-    if let Some(trial) = trial_cluster_of(mount).filter(|_| args.tls.is_none()) {
+    let has_keys = client::keys_directory(args.tls.as_deref())?.is_some();
+    if !has_keys && let Some(trial) = trial_cluster_of(mount) {
         return trial.remote(args.timeout).map(Some);
     }
     let Some(origin) = &mount.origin else { return Ok(None) };
     // The advice of `Remote::of_machine` helps more than a refused connection.
-    if client::keys_directory(args.tls.as_deref())?.is_none() && node_of_package()?.needs_root() {
+    if !has_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }
     let nodes = NodeList(origin.nodes.iter().map(|node| (*node).into()).collect());

@@ -26,6 +26,9 @@ pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
     if path.spelling().ends_with_dot && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
     }
+    if path.spelling().is_alias && !path.is_root() {
+        return Err(ExitError::failed(format!("cannot remove or move {path} by the name of a mount point or a link")));
+    }
     if path.spelling().is_directory && !tree.metadata(path).await?.is_dir() {
         return Err(not_directory(path));
     }

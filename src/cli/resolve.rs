@@ -11,6 +11,7 @@ use crate::machine::remote::Remote;
 use crate::text::plain;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -86,7 +87,19 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
             return Err(error(Exit::NotFound, typed, &why));
         }
     }
-    Ok(path.spelled_as(typed.as_os_str().as_bytes()))
+    Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
+}
+
+/// For subcommands that follow a final link. Above the top of its mount, a link leads elsewhere than in the tree.
+pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
+    if let GivenPath::Local(typed) = given
+        && let Some(top) = MountedPath::if_known(typed).and_then(|found| found.mount.top())
+        && let Ok(target) = remote.tree().await?.real_path(path).await
+        && !TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?.as_ref().starts_with(top)
+    {
+        return Err(error(Exit::Usage, typed, "it is a symbolic link that leaves its mount; name the target"));
+    }
+    Ok(())
 }
 
 /// A path whose first slash is optional begins at the root of the tree. But this one also leads into a mount.
@@ -96,11 +109,16 @@ async fn either(remote: &Remote, from_root: &TreePath, typed: &Path, found: &Mou
         Err(error) if error.exit == Exit::Unavailable => return Err(error),
         local => local,
     };
-    let parent = from_root.split().map_or_else(TreePath::root, |(parent, _)| parent);
+    let first = TreePath::root().join(from_root.as_ref().iter().nth(1).unwrap_or_default().as_bytes());
+    let tree = &remote.tree().await?;
+    let inodes = paths::inode(tree, from_root).await?.zip(typed.symlink_metadata().ok());
+    let is_other_file = inodes.is_some_and(|(Ino(ino), local)| ino != local.ino());
     match MountedPath::if_known(".".as_ref()) {
+        // A mount of an earlier release tells neither its cluster nor its scope.
+        Some(here) if here.mount.origin.is_none() && is_other_file => {}
         Some(here) if is_root(remote, &here).await => return Ok(from_root.clone()),
         // As in `mnt/note`, where `/mnt/note` could only fail.
-        None if paths::inode(&remote.tree().await?, &parent).await?.is_none() => return local,
+        None if first != *from_root && paths::inode(tree, &first).await?.is_none() => return local,
         _ => {}
     }
     let advice = local.map_or(OTHER_WAY.into(), |local| format!("use {}", shell_word(local.to_string().as_ref())));

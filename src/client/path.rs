@@ -18,13 +18,15 @@ pub struct Spelling {
     /// It ends with a slash or a dot.
     pub is_directory: bool,
     pub ends_with_dot: bool,
+    /// Its last name only leads to the file, as a mount point does.
+    pub is_alias: bool,
 }
 
 impl Spelling {
     pub fn of(path: &[u8]) -> Spelling {
         let last = path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty());
         let ends_with_dot = matches!(last, Some(b"." | b".."));
-        Spelling { is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot }
+        Spelling { is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot, is_alias: false }
     }
 }
 
@@ -47,8 +49,8 @@ impl TreePath {
     }
 
     /// This path, with the slash or dot at the end of what a user has typed for it.
-    pub fn spelled_as(self, typed: &[u8]) -> TreePath {
-        TreePath(self.0, Spelling::of(typed))
+    pub fn spelled_as(self, typed: &[u8], is_alias: bool) -> TreePath {
+        TreePath(self.0, Spelling { is_alias, ..Spelling::of(typed) })
     }
 
     pub fn spelling(&self) -> Spelling {

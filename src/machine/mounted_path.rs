@@ -53,7 +53,7 @@ impl Mount {
     }
 
     /// What the mount point shows, from the root of the whole tree.
-    fn top(&self) -> Option<TreePath> {
+    pub fn top(&self) -> Option<TreePath> {
         TreePath::new(&[&self.origin.as_ref()?.directory[..], bytes(&self.entry.root)].concat()).ok()
     }
 }
@@ -76,6 +76,11 @@ impl MountedPath {
         Some(self.mount.top()?.join(bytes(&self.directory)))
     }
 
+    /// Whether the last name is a mount point, a dot, or a link before a slash.
+    pub fn is_alias(&self) -> bool {
+        self.rest.as_os_str().is_empty()
+    }
+
     pub fn whole(&self) -> Option<TreePath> {
         Some(self.directory()?.join(bytes(&self.rest)))
     }
@@ -86,8 +91,8 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     let itself = handle(&local, OFlags::NOFOLLOW).ok();
     let exists = itself.is_some();
     let (mut directory, mut rest) = last_directory(&local)?;
-    // The path names a mount point, or has a slash after a link to another mount.
-    if let Some(itself) = itself.filter(|itself| mount_id(itself) != mount_id(&directory)) {
+    let has_slash_after_link = !local.is_symlink() && local.components().as_path().is_symlink();
+    if let Some(itself) = itself.filter(|itself| has_slash_after_link || mount_id(itself) != mount_id(&directory)) {
         (directory, rest) = (itself, PathBuf::new());
     }
     let Some(mount) = Mount::of(&directory) else { return Ok(None) };

@@ -18,6 +18,7 @@ const JSON_BYTES_MAX: u64 = 64 << 20;
 /// `keelfs read`
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     let print = async |client: &Client| {
         let client = &paths::tree(client, snapshot).await?;
         if output.json { print_json(client, path, output).await } else { print(client, path).await }

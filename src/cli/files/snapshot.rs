@@ -35,6 +35,9 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         _ => Vec::new(),
     };
     let (remote, paths) = resolve::all(remote, given).await?;
+    if let Restore(args) = &subcommand {
+        Box::pin(resolve::check_link(&remote, &args.path, &paths[0])).await?;
+    }
     let work = async |tree: &Client| match &subcommand {
         Create(args) => {
             let index = with_first_warning(tree, tree.create_snapshot(&args.name)).await?;
@@ -245,6 +248,7 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitRes
 /// `keelfs history`
 pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     let (remote, path) = resolve::path(&args.remote, &args.path).await?;
+    Box::pin(resolve::check_link(&remote, &args.path, &path)).await?;
     let tree = remote.tree().await?;
     let all = tree.versions(path.as_ref(), true).await?;
     let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {

@@ -31,7 +31,8 @@ fn a_transaction_of_the_command_line_is_made_as_a_whole_or_not_at_all() {
     expect_exit(&txn("--write a=small --rm missing"), 4, "cannot remove /missing");
     expect_exit(&txn("--write c=large --write d=large"), 1, "cannot write /d: a quota");
     expect_exit(&txn("--mv a=d --write d/e=small"), 2, "/d/e is changed after /d is renamed");
-    expect_exit(&txn("--rm ../outside"), 2, "'..'");
+    expect_exit(&txn("--rm ../outside"), 2, "no mount");
+    expect_exit(&txn("--rm /../outside"), 2, "'..'");
     expect_exit(&txn("--read a=x --read a=x"), 2, "a local file of its own");
     let reading = limited_key(&cluster, "reading", &["--read-only"]);
     expect_exit(&finished(&cluster, &format!("txn {reading} --rm a")), 1, "may only read");

@@ -26,6 +26,7 @@ test ! -s said
 keelfs keys client cluster/keys/authority scope --path /site
 is first keelfs read mnt1/site/f --tls scope
 refused 'scoped to /site' keelfs read mnt1/private/f --tls scope
+KEELFS_TLS=scope refused 'scoped to /site' keelfs read mnt1/private/f
 chmod 755 .
 cp "$(readlink -f bin/keelfs)" bin/for-users
 refused -tls setpriv --reuid 1000 --regid 1000 --clear-groups bin/for-users read mnt1/private/f
@@ -37,6 +38,18 @@ refused empty env -C mnt1/site keelfs rm -r ''
 ln -s mnt1/site link
 refused 'no mount' keelfs rm -r link
 is 'd f' on_one_line keelfs ls link/
+refused 'a link' keelfs rm -r link/
+ln -s site mnt1/current
+set_attribute quota 1M mnt1/site
+says /site keelfs quota mnt1/current/
+refused 'a link' keelfs rm -r mnt1/current/
+mounted part "$NODE1:/site" --tls cluster/keys/client
+refused 'mount point' keelfs mv part /elsewhere
+ln -s ../private/f part/up
+is first keelfs cat mnt1/site/up
+keelfs snapshot create s
+refused 'leaves its mount' keelfs cat part/up
+refused 'leaves its mount' keelfs snapshot restore s part/up --replace
 says 'new means /new' env -C mnt1/site keelfs txn --write new=/dev/null
 
 exec 8>mnt1/lock
