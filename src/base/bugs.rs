@@ -23,7 +23,7 @@ pub enum Bug {
     ExpiryWithoutRecheck,
     /// Directory entries are not listed in the order of their cookies.
     UnorderedReaddir,
-    /// A leader that restarts continues to lead in its term.
+    /// A released name without an effect: openraft lets no leader continue its term after a restart.
     RestoredLeader,
     /// The expected version is checked when a change is proposed, not when it is applied.
     CasNotAtomic,
@@ -96,7 +96,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 42] = [
+    pub const ALL: [Bug; 41] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -104,7 +104,6 @@ impl Bug {
         Bug::WallClockExpiry,
         Bug::ExpiryWithoutRecheck,
         Bug::UnorderedReaddir,
-        Bug::RestoredLeader,
         Bug::CasNotAtomic,
         Bug::UnlinkWithoutCheck,
         Bug::TruncatedDamage,

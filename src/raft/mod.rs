@@ -23,7 +23,7 @@
 //! or an entry that cannot be decoded ends the replica for good ([`Replica::failed`]). The process must then end, and
 //! its next start recovers.
 //!
-//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.0-alpha.37. Comments name the places in its source that we
+//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.2. Comments name the places in its source that we
 //! depend on.
 
 mod base;

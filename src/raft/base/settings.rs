@@ -1,7 +1,6 @@
 //! Settings: Raft's timing, and how much of the log is kept.
 
 use anyhow::Context;
-use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{SCRUB_BYTES_PER_SECOND, SNAPSHOT_AFTER_BYTES};
 use keelfs_base::timing::{ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL};
 use openraft::{Config, SnapshotPolicy};
@@ -14,7 +13,7 @@ const CORE_QUEUE_MAX: u64 = 8192;
 /// Raft's timing. Only tests change the defaults.
 ///
 /// A follower starts an election after a lease of `election_max` without a heartbeat, plus a random time between
-/// `election_min` and `election_max` (openraft, `Leased::is_expired`). With the defaults this is 1.4 to 1.8 s after the
+/// `election_min` and `election_max` (openraft, `ElectionDeadline`). With the defaults this is 1.4 to 1.8 s after the
 /// last heartbeat, and the first of four followers starts after about 1.5 s. A slow disk does not prolong this time: a
 /// follower registers a heartbeat before it writes, and a leader sends heartbeats while it writes. If the process of the
 /// leader has ended, only the lease counts (`replica::succession`).
@@ -68,9 +67,8 @@ pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         enable_pre_vote: Some(true),
         // Not before others have looked at this process: see `members::admission`.
         enable_elect: false,
-        // Followers compare log ids only. A leader that resumed its term after a restart could give the id of an entry
-        // that it had lost with its unflushed tail to another entry, and followers would keep the first one silently.
-        enable_leader_restore: Some(bugs::is_enabled(Bug::RestoredLeader)),
+        // That campaign would not wait for the admission either.
+        enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         // Snapshots and purges are for the housekeeping.
         snapshot_policy: SnapshotPolicy::Never,

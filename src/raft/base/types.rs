@@ -30,14 +30,14 @@ openraft::declare_raft_types!(
 pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub type LogId = openraft::LogId<LeaderId>;
 pub type Vote = openraft::Vote<LeaderId>;
-pub type Payload = openraft::EntryPayload<Proposal, u64, Member>;
+pub type Payload = openraft::EntryPayload<Proposal, Membership>;
 pub type Entry = openraft::Entry<LeaderId, Payload>;
 pub type Membership = openraft::Membership<u64, Member>;
-pub type StoredMembership = openraft::StoredMembership<LeaderId, u64, Member>;
-pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, Member>;
-pub type Snapshot<D> = openraft::Snapshot<LeaderId, u64, Member, D>;
+pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub type Snapshot<D> = openraft::Snapshot<LeaderId, Membership, D>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
-pub type AppendResponse = openraft::raft::AppendEntriesResponse<Types>;
+pub type AppendResult = openraft::raft::AppendResult<Types>;
 pub type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
 /// Changes only with the vote, the role and the membership.
 pub type RoleMetrics =

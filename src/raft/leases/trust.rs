@@ -4,19 +4,18 @@
 //! majority has responded, no other leader can be elected for that time: the leader is *trusted*, and may answer reads
 //! and give leases without asking anybody. The time counts from when the round was sent.
 //!
-//! openraft keeps the voter lease of a follower. It forgets four things that this module remembers:
+//! openraft keeps the voter lease of a follower, also across a restart. This module adds the rest:
 //!
 //! * A leader that steps down is still bound by its own promises. It neither votes nor campaigns before they have
-//!   ended.
-//! * A restarted voter does not know when it last heard a leader. It waits for one voter lease.
-//! * A successor's request for votes may ignore the voter leases, because the leader has asked for it. Such a request
-//!   can arrive late, and would depose a newer leader. It counts only if this voter knows that its current leader has
-//!   handed over.
-//! * The only voter elects itself at once, without a request that anybody could refuse (`handle_tick_election`). But it
+//!   ended. Its followers would elect it again at once (`handle_vote_req`).
+//! * A restarted leader does not know what it has promised. So each restarted voter waits for one voter lease.
+//! * A successor's request for votes may ignore the lease of the leader that has handed over. The request does not
+//!   name that leader, and can arrive late. So a voter names the leader that has told it of a transfer.
+//! * The only voter elects itself at once, without a request that anybody could refuse (`ElectionDeadline`). But it
 //!   may just have become the only one, or have restarted. So a node's vote for itself waits like its vote for any
 //!   other. Cost: when the only node is replaced, changes wait for one voter lease.
 
-use crate::base::types::{LeaderId, Reports, Types};
+use crate::base::types::{LeaderId, Reports, Types, Vote};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::CLOCK_RATE_MARGIN;
 use keelfs_base::uptime::Awake;
@@ -130,10 +129,9 @@ impl Trust {
         }
     }
 
-    /// Whether the leader that this node knows has handed over.
-    pub fn is_handed_over(&self) -> bool {
-        let handed_over = self.promised.lock().handed_over;
-        handed_over.is_some() && handed_over == self.leader()
+    /// The vote of the last leader that has handed over.
+    pub(crate) fn handed_over(&self) -> Option<Vote> {
+        self.promised.lock().handed_over.map(|leader_id| Vote { leader_id, committed: true })
     }
 }
 

@@ -10,6 +10,7 @@ use keelfs_base::codec::CodecError;
 use keelfs_base::limits::FRAME_BODY_BYTES_MAX;
 use keelfs_log::{self as log, Body, EntryId};
 use keelfs_net::Message;
+use openraft::raft::AppendError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::ops::Range;
 
@@ -87,8 +88,7 @@ pub struct PackedEntry {
     body_length: u32,
 }
 
-/// The response to an append, with the space on the follower's disk. Not only responses to heartbeats contain it:
-/// openraft gives heartbeats up while a slow disk writes entries, and a disk without a report may count as full.
+/// The response to an append, with the space on the follower's disk.
 ///
 /// The body of the message may be a [`LeaseRequest`], which only reports what the follower has heard.
 #[derive(Serialize, Deserialize)]
@@ -304,25 +304,25 @@ pub fn taken(bytes: &Bytes) -> Result<(), CodecError> {
     }
 }
 
-impl From<AppendResponse> for AppendAnswer {
-    fn from(response: AppendResponse) -> AppendAnswer {
-        match response {
-            AppendResponse::Success => AppendAnswer::Success,
-            // Our storage never causes a partial success. As a conflict it would only cost a round trip.
-            AppendResponse::PartialSuccess(_) | AppendResponse::Conflict => AppendAnswer::Conflict,
-            AppendResponse::HigherVote(vote) => AppendAnswer::HigherVote(vote.into()),
+impl From<AppendResult> for AppendAnswer {
+    fn from(result: AppendResult) -> AppendAnswer {
+        match result {
+            Ok(_) => AppendAnswer::Success,
+            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote.into()),
         }
     }
 }
 
 impl AppendAnswer {
-    /// The response for openraft. `None`: the peer's disk is full.
-    pub fn response(self) -> Option<AppendResponse> {
-        match self {
-            AppendAnswer::Success => Some(AppendResponse::Success),
-            AppendAnswer::Conflict => Some(AppendResponse::Conflict),
-            AppendAnswer::HigherVote(vote) => Some(AppendResponse::HigherVote(vote.into())),
-            AppendAnswer::Full => None,
+    /// The result for openraft, of a request with the entries after `previous` up to `last`. `Err`: there is none.
+    pub fn result(self, previous: Option<LogId>, last: Option<LogId>) -> Result<AppendResult, &'static str> {
+        match (self, previous) {
+            (AppendAnswer::Success, _) => Ok(Ok(last)),
+            (AppendAnswer::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            (AppendAnswer::Conflict, None) => Err("reports a conflict before the first entry of the log"),
+            (AppendAnswer::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote.into()))),
+            (AppendAnswer::Full, _) => Err("has a full disk"),
         }
     }
 }

@@ -152,7 +152,7 @@ fn given_up() -> io::Error {
 async fn accept(raft: &Raft, leader: Vote) -> io::Result<Vote> {
     let heartbeat = AppendRequest { vote: leader, prev_log_id: None, entries: Vec::new(), leader_commit: None };
     match raft.append_entries(heartbeat).await.map_err(io_error)? {
-        AppendResponse::HigherVote(higher) => Ok(higher),
+        Err(openraft::raft::AppendError::HigherVote(higher)) => Ok(higher),
         _ => Ok(leader),
     }
 }

@@ -60,13 +60,11 @@ impl Replica {
             messages::VOTE | messages::PRE_VOTE => {
                 let VoteRequest { vote, last, transfer } = messages::header(&message)?;
                 let (vote, last_log_id) = (vote.into(), last.map(log_id));
-                let mut request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer: transfer };
+                let leadership_transfer_from = leases.trust.handed_over().filter(|_| transfer);
+                let request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from };
                 let response = match kind {
                     messages::PRE_VOTE => raft.pre_vote(request).await?,
-                    _ => {
-                        request.leadership_transfer &= leases.trust.is_handed_over();
-                        raft.vote(request).await?
-                    }
+                    _ => raft.vote(request).await?,
                 };
                 let (vote, last) = (response.vote.into(), response.last_log_id.map(entry_id));
                 answer(kind, &VoteAnswer { vote, last, granted: response.vote_granted })

@@ -4,8 +4,6 @@
 //! leader. But a leader whose machine refuses connections, or runs a new process, is not slow. Then the voters campaign
 //! as soon as the voter lease has ended, one after the other, and witnesses last. A pre-vote comes first, so a mistake
 //! deposes nobody.
-//!
-//! openraft's own timer wakes a node 25 times a second. A follower needs it only when its leader is silent.
 
 use crate::base::payload::MembersAt;
 use crate::base::settings::Timing;
@@ -32,17 +30,14 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
         let last = followed();
         let watch = async {
             let Some((leader, heard)) = last else {
-                raft.runtime_config().tick(true);
                 return sleep(timing.election_min).await;
             };
             let order = |node| (parts.published.root().is_witness(node), node);
             let earlier = |node: &&NodeId| order(**node) < order(parts.own) && **node != leader.node_id;
             let rank = parts.voters().all().iter().filter(earlier).count() as u32;
             let due = heard + timing.election_max + turn / 4 + turn * rank;
-            raft.runtime_config().tick(due <= Instant::now());
             sleep_until(due.into()).await;
             if followed() == last {
-                raft.runtime_config().tick(true);
                 if has_ended(&parts, leader.node_id, heard, timing).await && followed() == last {
                     // Fails only if Raft has stopped.
                     let _ = raft.trigger().elect(true).await;
@@ -52,7 +47,6 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
         };
         tokio::select! {
             () = watch => {}
-            // This node may lead now, and then needs the timer for its heartbeats.
             Ok(()) = role.changed() => {}
         }
     }

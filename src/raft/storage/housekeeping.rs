@@ -9,7 +9,7 @@
 //!
 //! When writes pause, all of this happens once more. Otherwise their dead data would stay until the next ones.
 //!
-//! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits
+//! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In 0.10.2 a purge waits
 //! for the snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a
 //! triggered purge never passes the snapshot, which is never ahead of apply. The entries that are kept here increase
 //! that distance.

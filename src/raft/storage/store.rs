@@ -1,11 +1,11 @@
 //! openraft's log storage over [`Log`](keelfs_log::Log).
 //!
-//! How openraft 0.10.0-alpha.37 uses the readers (read in its source; check again with each new version):
+//! How openraft 0.10.2 uses the readers (read in its source; check again with each new version):
 //!
 //! | method | caller | bodies |
 //! |---|---|---|
 //! | `limited_get_log_entries` | only replication (`replication/stream_state.rs`) | yes |
-//! | `entries_stream` | only apply (`core/sm/worker.rs`) | no |
+//! | `entries_stream` | only apply (`core/sm/worker/reader.rs`) | no |
 //! | `try_get_log_entries` | only the start: replay in steps of 64, the last memberships, log ids (`storage/helper.rs`) | no |
 //! | `leader_bounded_stream` | none | default |
 //!
@@ -21,6 +21,7 @@ use crate::base::payload::{self, StoredVote};
 use crate::base::types::*;
 use crate::parts::Parts;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::APPEND_BYTES_MAX;
 use keelfs_log::{self as log, StorageError};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -143,7 +144,9 @@ impl RaftLogReader<Types> for Store {
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let Some(bytes) = self.parts.log.vote() else { return Ok(None) };
-        Ok(Some(payload::decode_vote(&bytes).map_err(io_error)?.into()))
+        let mut vote = Vote::from(payload::decode_vote(&bytes).map_err(io_error)?);
+        vote.committed &= !bugs::is_enabled(Bug::VoteAfterRestart);
+        Ok(Some(vote))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -154,8 +157,7 @@ impl RaftLogReader<Types> for Store {
         Ok(entries)
     }
 
-    /// Reads piece by piece, because the whole log may be committed and not applied. A missing entry is an error; it is
-    /// never skipped.
+    /// A missing entry is an error; it is never skipped.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

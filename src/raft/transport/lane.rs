@@ -15,7 +15,7 @@ use crate::peers::messages::{self, AppendAnswer};
 use crate::storage::machine::Raft;
 use futures_util::{StreamExt, stream};
 use keelfs_net::Message;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ async fn session(raft: &Raft, parts: &Parts, first: Queued, queue: &mut mpsc::Re
                 let goes_on = matches!(answer, Ok(Ok(_)));
                 let message = answer.map_or_else(
                     |fatal| Message::refused(fatal.to_string()),
-                    |result| response(AppendEntriesResponse::from(result).into(), parts),
+                    |result| response(result.into(), parts),
                 );
                 // The leader may have disconnected.
                 let _ = replies.pop_front().map(|reply: oneshot::Sender<Message>| reply.send(message));

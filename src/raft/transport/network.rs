@@ -4,12 +4,9 @@
 //! large messages delay neither a heartbeat (an AppendEntries without entries, on the control connection) nor an
 //! election.
 //!
-//! Decision about time: openraft allows one heartbeat interval for each AppendEntries, and the response comes after the
-//! follower's fsync. With entries of a megabyte on a slow disk, busy followers would fail again and again. So they get
-//! [`APPEND_TIME`]. The connection notices a dead peer earlier, and whether a leader remains leader depends on
-//! heartbeats and on the responses that do arrive. For heartbeats, votes and transfers, openraft keeps its limit
-//! itself, by dropping the call. A follower responds to a heartbeat only when the entries that it has accepted are
-//! durable. So a disk that is slower than an interval fails heartbeats; responses to appends count for the same lease.
+//! Decision about time: openraft suggests one heartbeat interval for each AppendEntries, but leaves the limit to us.
+//! Entries get [`APPEND_TIME`], because their response comes after the follower's fsync. A heartbeat waits for no disk.
+//! It gets two intervals, because openraft sends no further one meanwhile (`core/heartbeat/worker.rs`).
 //!
 //! Decision about elections: a failed transfer of a message is never a response. A peer that could not be asked has
 //! granted nothing.
@@ -147,6 +144,10 @@ impl Connection {
         response.map(|(answer, _)| answer).map_err(rpc_error)
     }
 
+    fn append_time(&self, option: &RPCOption) -> Duration {
+        if self.purpose == Purpose::Control { 2 * option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIME) }
+    }
+
     /// Send one request on this connection. Returns the future of its response, which also reports the state of the
     /// peer's disk.
     async fn append(
@@ -154,9 +155,10 @@ impl Connection {
         link: &Link,
         mut request: AppendRequest,
         time: Duration,
-    ) -> Rpc<impl Future<Output = Rpc<AppendResponse>> + use<>> {
+    ) -> Rpc<impl Future<Output = Appending> + use<>> {
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
-        request.leader_commit.min(last_of(&request)).inspect(|id| self.parts.leases.note_told(self.node, id.index));
+        let (previous, last) = (request.prev_log_id, last_of(&request));
+        request.leader_commit.min(last).inspect(|id| self.parts.leases.note_told(self.node, id.index));
         let message = messages::append_message(&request).map_err(unreachable)?;
         drop(request);
         let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
@@ -167,23 +169,16 @@ impl Connection {
             parts.disks.receive(node, disk);
             messages::report(&response).inspect(|report| parts.leases.hear(node, report));
             // After "unreachable", openraft waits before it tries again.
-            answer.response().ok_or_else(|| unreachable(format!("the disk of node {node} is full")))
+            answer.result(previous, last).map_err(|why| unreachable(format!("node {node} {why}")))
         })
     }
-}
-
-fn append_result(response: AppendResponse, previous: Option<LogId>, last: Option<LogId>) -> Appending {
-    if let (AppendResponse::Conflict, None) = (&response, previous) {
-        return Err(unreachable("a peer reports a conflict before the first entry of the log"));
-    }
-    Ok(response.into_stream_result(previous, last))
 }
 
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Rpc<AppendResponse> {
-        self.append(&self.link(self.purpose)?, request, option.hard_ttl().max(APPEND_TIME)).await?.await
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Appending {
+        self.append(&self.link(self.purpose)?, request, self.append_time(&option)).await?.await
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Rpc<BoxStream<'s, Appending>>>
@@ -191,12 +186,11 @@ impl RaftNetworkV2<Types> for Connection {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let (link, time) = (self.link(self.purpose)?, option.hard_ttl().max(APPEND_TIME));
+            let (link, time) = (self.link(self.purpose)?, self.append_time(&option));
             let in_flight = Arc::new(AtomicU64::new(0));
             Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
                 let (connection, link, in_flight) = (self.clone(), link.clone(), in_flight.clone());
                 async move {
-                    let (previous, last) = (request.prev_log_id, last_of(&request));
                     let bytes = request.entries.iter().map(weight).sum::<usize>() as u64;
                     let bytes_before = in_flight.fetch_add(bytes, Ordering::Relaxed);
                     let transfer = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
@@ -204,7 +198,7 @@ impl RaftNetworkV2<Types> for Connection {
                     Ok(async move {
                         let response = response.await?;
                         in_flight.fetch_sub(bytes, Ordering::Relaxed);
-                        append_result(response, previous, last)
+                        Ok(response)
                     })
                 }
             }))
@@ -264,7 +258,7 @@ impl Connection {
         let request = messages::VoteRequest {
             vote: request.vote.into(),
             last: request.last_log_id.map(entry_id),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         };
         let answer: messages::VoteAnswer = self.ask(Purpose::Control, kind, &request, option.hard_ttl()).await?;
         let (vote, last_log_id) = (answer.vote.into(), answer.last.map(log_id));

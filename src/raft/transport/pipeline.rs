@@ -12,9 +12,6 @@ use crate::storage::tail::weight;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::base::BoxStream;
 use openraft::errors::RPCError;
-use openraft::raft::StreamAppendResult;
-use std::collections::VecDeque;
-use std::future::ready;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -30,47 +27,24 @@ const SMALL_BYTES: usize = 64 << 10;
 
 pub type Rpc<T> = Result<T, RPCError<Types>>;
 /// The result of one request.
-pub type Appending = Rpc<StreamAppendResult<Types>>;
+pub type Appending = Rpc<AppendResult>;
 
 /// The end of a follower's log after this request, as far as the leader knows.
 pub fn last_of(request: &AppendRequest) -> Option<LogId> {
     request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
-/// The requests of a pipeline without a response: the last entry of each, oldest first.
-///
-/// openraft notes when each request of a stream was sent. It takes a response up to entry X as the response to all
-/// requests so far that end at X or before (`replication/inflight_append_queue.rs`). A request without entries may
-/// follow one that ends at X, and ends at X too. Then the response to the first one would count for the time of the
-/// second one, which the follower may not have received, and a lease that depends on it could outlast a new election.
-/// So such a response is left out. The next one says the same, for the right time.
-#[derive(Clone, Default)]
-struct Unanswered(watch::Sender<VecDeque<Option<LogId>>>);
-
-impl Unanswered {
-    fn sent(&self, request: &AppendRequest) {
-        self.0.send_modify(|unanswered| unanswered.push_back(last_of(request)));
-    }
-
-    /// The oldest request has a response. Does the next one end at the same entry?
-    fn is_repeated(&self) -> bool {
-        let mut answered = None;
-        self.0.send_modify(|unanswered| answered = unanswered.pop_front());
-        answered.is_some() && self.0.borrow().front() == answered.as_ref()
-    }
-}
-
 /// Take each request when it is worth sending.
 fn paced(
     input: impl Stream<Item = AppendRequest> + Send + Unpin,
     appended: watch::Receiver<u64>,
-    unanswered: watch::Receiver<VecDeque<Option<LogId>>>,
+    unanswered: watch::Receiver<usize>,
 ) -> impl Stream<Item = AppendRequest> + Send {
     stream::unfold((input, appended, unanswered, None), async |(mut input, mut appended, mut unanswered, sent)| {
         if let Some((last, bytes)) = sent {
             let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > last)).await;
             if bytes <= SMALL_BYTES {
-                let _ = timeout(GATHER_TIME, unanswered.wait_for(VecDeque::is_empty)).await;
+                let _ = timeout(GATHER_TIME, unanswered.wait_for(|requests| *requests == 0)).await;
             }
         }
         let request = input.next().await?;
@@ -91,16 +65,15 @@ where
     Sent: Future<Output = Rpc<Answer>> + Send + 's,
     Answer: Future<Output = Appending> + Send + 's,
 {
-    let unanswered = Unanswered::default();
+    let unanswered = watch::Sender::new(0);
     let sent = unanswered.clone();
     // `then` starts them one by one, so they are sent in order.
-    let started = paced(input, appended, unanswered.0.subscribe()).then(move |request| {
-        sent.sent(&request);
+    let started = paced(input, appended, unanswered.subscribe()).then(move |request| {
+        sent.send_modify(|requests| *requests += 1);
         send(request)
     });
     let answers = started.map(async |started| started?.await).buffered(PIPELINE_DEPTH);
-    let is_new = move |answer: &_| !(matches!(answer, Ok(Ok(_))) && unanswered.is_repeated());
-    until_failure(answers.filter(move |answer| ready(is_new(answer))))
+    until_failure(answers.inspect(move |_| unanswered.send_modify(|requests| *requests -= 1)))
 }
 
 /// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
@@ -171,23 +144,5 @@ mod tests {
         assert!(sent.is_empty(), "a commit index alone");
         run(COMMIT_DELAY).await;
         assert_eq!(sent.len(), 1);
-    }
-
-    /// openraft would use the time of the second request for the response to the first one.
-    #[tokio::test(start_paused = true)]
-    async fn a_response_does_not_count_for_later_requests() {
-        let appended = watch::Sender::new(7);
-        let (mut answers, mut sent) = start(vec![request(4, 5), request(5, 5), request(5, 7)], &appended);
-        assert!(timeout(Duration::from_secs(1), answers.next()).await.is_err());
-        let mut next = || sent.try_recv().unwrap();
-        let (entries, heartbeat, more) = (next(), next(), next());
-        assert_eq!((entries.1, heartbeat.1, more.1), (at(5), at(5), at(7)));
-        entries.0.send(Ok(Ok(at(5)))).unwrap();
-        assert!(futures_util::poll!(answers.next()).is_pending(), "the next request ends at the same entry");
-        heartbeat.0.send(Ok(Ok(at(5)))).unwrap();
-        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(5)), "one response for both");
-        more.0.send(Ok(Ok(at(7)))).unwrap();
-        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(7)));
-        assert!(answers.next().await.is_none());
     }
 }
