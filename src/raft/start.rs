@@ -144,7 +144,7 @@ impl Replica {
             late_bodies: Default::default(),
             beginning: Mutex::default(),
             installer: Installer::default(),
-            lanes: Default::default(),
+            lane: Default::default(),
             exports: Exports::default(),
             last_judged: Default::default(),
             repairing: Default::default(),

@@ -33,7 +33,7 @@ use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
 use keelfs_log::{FreeSpace, Log};
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -41,6 +41,8 @@ use tokio::sync::Notify;
 
 /// About how many bytes a record of the log needs in addition to its command and body.
 pub const RECORD_BYTES: usize = 168;
+/// A disk that needs longer for an append is not merely slow.
+const HUNG_TIME: Duration = Duration::from_secs(8);
 /// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The space that only votes may use.
@@ -82,6 +84,8 @@ pub struct Disks {
     accepted: AtomicU64,
     known: Mutex<KnownSpace>,
     shortage: Notify,
+    /// When each append began that is not durable yet.
+    appending: Mutex<VecDeque<Instant>>,
 }
 
 #[derive(Default)]
@@ -99,7 +103,15 @@ struct KnownSpace {
 impl Disks {
     pub fn new(own: NodeId, log: Log) -> Disks {
         let (measured, known) = (Mutex::default(), Mutex::default());
-        Disks { own, log, measured, accepted: AtomicU64::new(0), known, shortage: Notify::new() }
+        Disks {
+            appending: Mutex::default(),
+            own,
+            log,
+            measured,
+            accepted: AtomicU64::new(0),
+            known,
+            shortage: Notify::new(),
+        }
     }
 
     /// The space on this node's disk.
@@ -166,6 +178,19 @@ impl Disks {
             self.note_shortage();
         }
         fits.then_some(accepted)
+    }
+
+    pub fn begin_append(&self) {
+        self.appending.lock().push_back(Instant::now());
+    }
+
+    /// Appends end in the order in which they began.
+    pub fn end_append(&self) {
+        self.appending.lock().pop_front();
+    }
+
+    pub fn is_hung(&self) -> bool {
+        self.appending.lock().front().is_some_and(|began| began.elapsed() > HUNG_TIME)
     }
 
     /// This node had no space for entries or a snapshot of the leader.

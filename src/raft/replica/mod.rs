@@ -75,8 +75,7 @@ pub struct Inner {
     /// Locked while the cluster time at the start of a term is determined.
     pub(super) beginning: tokio::sync::Mutex<()>,
     pub(super) installer: Installer,
-    /// By leader.
-    pub(super) lanes: parking_lot::Mutex<BTreeMap<NodeId, Lane>>,
+    pub(super) lane: Lane,
     pub(super) exports: Exports,
     /// See [`repair_body`].
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,

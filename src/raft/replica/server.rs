@@ -10,19 +10,19 @@ use crate::parts::Parts;
 use crate::peers::messages::{self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended};
 use crate::repair::{bodies, dead_bodies};
 use crate::storage::entries;
-use crate::transport::lane::Lane;
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use keelfs_fs::FORMAT;
 use keelfs_net::{Caller, Message, NodeId, Purpose};
 use openraft::raft::TransferLeaderRequest;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 
 /// How long a request for a hash waits until its entry is applied. The sender is often slightly ahead.
 const HASH_WAIT: Duration = Duration::from_secs(2);
-/// The most nodes that send entries to this process: its successive leaders.
-const LANES_MAX: usize = 64;
+/// The response to an announcement waits for the disk. Many of them would fill the connection of the heartbeats.
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(400);
 
 /// Why a vote is refused by a node that may be bound by a leader's promises.
 const SILENT: &str = "this node does not vote yet: another leader may be trusted";
@@ -35,7 +35,7 @@ impl Replica {
         let response = match (message.kind, from.node) {
             (_, None) => ready(Err(anyhow!("only nodes of the cluster may send raft messages"))).boxed(),
             // Entries are queued now, not when the future runs.
-            (messages::APPEND, Some(node)) => self.append(node, from.purpose, &message),
+            (messages::APPEND, Some(_)) => self.append(from.purpose, &message),
             (_, Some(node)) => async move { replica.respond(node, message).await }.boxed(),
         };
         async move {
@@ -123,8 +123,8 @@ impl Replica {
         })
     }
 
-    /// Pass entries or a heartbeat to openraft. Only the order of entries matters: each leader has a queue for them.
-    fn append(&self, from: NodeId, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
+    /// Pass entries or a heartbeat to openraft. Only the order of entries matters.
+    fn append(&self, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
         let (raft, disks) = (self.raft.clone(), self.parts.disks.clone());
         self.parts.peers.heard_leader();
         let request = match messages::append_request(message) {
@@ -139,20 +139,22 @@ impl Replica {
         let Some(accepted) = disks.accept(bytes as u64, !message.body.is_empty()) else {
             return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
         };
-        let response = match purpose {
-            Purpose::Append => {
-                let mut lanes = self.lanes.lock();
-                if lanes.len() >= LANES_MAX && !lanes.contains_key(&from) {
-                    return ready(Err(anyhow!("too many nodes send entries"))).boxed();
-                }
-                let new = || Lane::new(raft, self.parts.clone());
-                lanes.entry(from).or_insert_with(new).submit(request).map(Ok).boxed()
+        let parts = self.parts.clone();
+        if purpose != Purpose::Append {
+            return async move {
+                let result = timeout(HEARTBEAT_WAIT, raft.append_entries(request)).await??;
+                // The leader would otherwise report this node as healthy, and count it for a majority.
+                ensure!(!disks.is_hung(), "this node's disk does not respond");
+                Ok(appended(result.into(), disks.report()))
             }
-            _ => async move { Ok(appended(raft.append_entries(request).await?.into(), disks.report())) }.boxed(),
-        };
+            .boxed();
+        }
+        let result = self.lane.submit(raft, request);
         async move {
             let _accepted = accepted;
-            response.await
+            let result = result.await?;
+            let report = result.is_ok().then(|| parts.leases.carried_report()).flatten();
+            Ok(messages::with_report(appended(result.into(), disks.report()), report))
         }
         .boxed()
     }

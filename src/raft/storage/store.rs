@@ -228,7 +228,12 @@ impl RaftLogStorage<Types> for Store {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let stored = entries.iter().map(payload::to_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)?;
-        let done = Box::new(|result: Result<(), Arc<StorageError>>| callback.io_completed(result.map_err(io_error)));
+        let disks = self.parts.disks.clone();
+        disks.begin_append();
+        let done = Box::new(move |result: Result<(), Arc<StorageError>>| {
+            disks.end_append();
+            callback.io_completed(result.map_err(io_error));
+        });
         self.parts.leases.receive(&entries);
         self.parts.log.append(stored, done);
         let last = entries.last().map(|entry| entry.log_id.index);

@@ -13,7 +13,7 @@
 //!
 //! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::leases)).
 
-use super::pipeline::{Appending, Rpc, last_of, pipeline};
+use super::pipeline::{Appending, Rpc, bytes_of, last_of, pipeline};
 use crate::base::blocking::{blocking, io_error};
 use crate::base::payload::StoredMeta;
 use crate::base::types::*;
@@ -21,7 +21,6 @@ use crate::parts::Parts;
 use crate::peers::links::call;
 use crate::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
 use crate::storage::snapshot::{self, SnapshotData};
-use crate::storage::tail::weight;
 use bytes::Bytes;
 use futures_util::Stream;
 use keelfs_net::{Link, NetError, NodeId, Purpose};
@@ -191,7 +190,7 @@ impl RaftNetworkV2<Types> for Connection {
             Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
                 let (connection, link, in_flight) = (self.clone(), link.clone(), in_flight.clone());
                 async move {
-                    let bytes = request.entries.iter().map(weight).sum::<usize>() as u64;
+                    let bytes = bytes_of(&request) as u64;
                     let bytes_before = in_flight.fetch_add(bytes, Ordering::Relaxed);
                     let transfer = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
                     let response = connection.append(&link, request, time + transfer).await?;

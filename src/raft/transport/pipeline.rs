@@ -9,15 +9,19 @@
 
 use crate::base::types::*;
 use crate::storage::tail::weight;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use openraft::base::BoxStream;
 use openraft::errors::RPCError;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The most requests in flight.
-const PIPELINE_DEPTH: usize = 6;
+/// The most requests in flight, whatever their size.
+const LARGE_REQUESTS_MAX: usize = 6;
+/// Small ones go on while the follower's disk syncs: no change is visible before each node with readers has heard of it.
+/// A connection serves 1,024 requests at once.
+const SMALL_REQUESTS_MAX: usize = 1000;
+const SMALL_REQUESTS_BYTES_MAX: usize = 4 << 20;
 /// How long a commit index waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long entries are gathered at most, so that a distant follower still has several requests in flight.
@@ -29,6 +33,23 @@ pub type Rpc<T> = Result<T, RPCError<Types>>;
 /// The result of one request.
 pub type Appending = Rpc<AppendResult>;
 
+/// The requests in flight.
+#[derive(Default)]
+struct Unanswered {
+    requests: usize,
+    bytes: usize,
+}
+
+impl Unanswered {
+    fn has_room(&self) -> bool {
+        self.requests < LARGE_REQUESTS_MAX || self.bytes < SMALL_REQUESTS_BYTES_MAX
+    }
+}
+
+pub fn bytes_of(request: &AppendRequest) -> usize {
+    request.entries.iter().map(weight).sum()
+}
+
 /// The end of a follower's log after this request, as far as the leader knows.
 pub fn last_of(request: &AppendRequest) -> Option<LogId> {
     request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
@@ -38,18 +59,18 @@ pub fn last_of(request: &AppendRequest) -> Option<LogId> {
 fn paced(
     input: impl Stream<Item = AppendRequest> + Send + Unpin,
     appended: watch::Receiver<u64>,
-    unanswered: watch::Receiver<usize>,
+    unanswered: watch::Receiver<Unanswered>,
 ) -> impl Stream<Item = AppendRequest> + Send {
     stream::unfold((input, appended, unanswered, None), async |(mut input, mut appended, mut unanswered, sent)| {
         if let Some((last, bytes)) = sent {
             let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > last)).await;
             if bytes <= SMALL_BYTES {
-                let _ = timeout(GATHER_TIME, unanswered.wait_for(|requests| *requests == 0)).await;
+                let _ = timeout(GATHER_TIME, unanswered.wait_for(|all| all.requests == 0)).await;
             }
         }
+        unanswered.wait_for(Unanswered::has_room).await.ok()?;
         let request = input.next().await?;
-        let bytes: usize = request.entries.iter().map(weight).sum();
-        let sent = request.entries.last().map(|entry| (entry.log_id.index, bytes));
+        let sent = request.entries.last().map(|entry| (entry.log_id.index, bytes_of(&request)));
         Some((request, (input, appended, unanswered, sent)))
     })
 }
@@ -65,15 +86,19 @@ where
     Sent: Future<Output = Rpc<Answer>> + Send + 's,
     Answer: Future<Output = Appending> + Send + 's,
 {
-    let unanswered = watch::Sender::new(0);
+    let unanswered = watch::Sender::new(Unanswered::default());
     let sent = unanswered.clone();
     // `then` starts them one by one, so they are sent in order.
     let started = paced(input, appended, unanswered.subscribe()).then(move |request| {
-        sent.send_modify(|requests| *requests += 1);
-        send(request)
+        let bytes = bytes_of(&request);
+        sent.send_modify(|all| *all = Unanswered { requests: all.requests + 1, bytes: all.bytes + bytes });
+        send(request).map(move |started| (started, bytes))
     });
-    let answers = started.map(async |started| started?.await).buffered(PIPELINE_DEPTH);
-    until_failure(answers.inspect(move |_| unanswered.send_modify(|requests| *requests -= 1)))
+    let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(SMALL_REQUESTS_MAX);
+    until_failure(answers.map_ok(move |(result, bytes)| {
+        unanswered.send_modify(|all| *all = Unanswered { requests: all.requests - 1, bytes: all.bytes - bytes });
+        result
+    }))
 }
 
 /// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
@@ -118,6 +143,16 @@ mod tests {
             async { Ok(async { answered.await.unwrap() }) }
         });
         (answers, sent)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_follower_gets_many_small_requests_or_few_large_ones() {
+        let large = request(0, (SMALL_REQUESTS_BYTES_MAX / bytes_of(&request(0, 1))) as u64);
+        for (request, count) in [(request(0, 1), 1000), (large, 6)] {
+            let (mut answers, sent) = start(vec![request; count + 1], &watch::Sender::new(0));
+            assert!(timeout(Duration::from_secs(60), answers.next()).await.is_err());
+            assert_eq!(sent.len(), count);
+        }
     }
 
     #[tokio::test(start_paused = true)]
