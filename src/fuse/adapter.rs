@@ -6,7 +6,8 @@
 
 use super::abi::polling::Polling;
 use super::abi::start::start;
-use super::abi::{waiting, wire};
+use super::abi::waiting::{self, Signal};
+use super::abi::wire;
 use super::activity::Begun;
 use super::callers::{proc, signals};
 use super::kernel_cache::notifier::PRUNES_SINCE;
@@ -20,17 +21,18 @@ use super::operations::waiting::FOREVER;
 use super::operations::xattrs;
 use super::replay::answers::Replayed;
 use super::respond::Respond;
-use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
+use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request, RequestId};
 use keelfs_base::limits::{
     BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_READ_BYTES_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX,
 };
 use keelfs_fs::{AclKind, Credentials};
 use keelfs_proxy::Caller;
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -44,7 +46,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does
 ///   when it sends a separate one, so truncated bytes could return.
-/// * SETXATTR_EXT: fuser 0.19 cannot parse the extended requests.
+/// * SETXATTR_EXT: fuser 0.21 cannot parse the extended requests.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
 /// * ABORT_ERROR: fuser would report the normal end of the mount as an error.
 const CAPABILITIES: [InitFlags; 10] = [
@@ -86,9 +88,7 @@ pub struct Adapter {
     supports_acls: bool,
     in_flight: Arc<Semaphore>,
     read_bytes: Arc<Semaphore>,
-    lock_waits: Arc<Semaphore>,
-    /// A warning was logged that a lock wait timed out because the caller is in an invisible pid namespace.
-    has_warned: Arc<AtomicBool>,
+    pub lock_waits: Arc<Mutex<HashMap<RequestId, Arc<Signal>>>>,
 }
 
 impl Adapter {
@@ -101,8 +101,7 @@ impl Adapter {
             supports_acls: false,
             in_flight: Arc::new(Semaphore::new(FUSE_REQUESTS_MAX)),
             read_bytes: Arc::new(Semaphore::new(FUSE_READ_BYTES_MAX)),
-            lock_waits: Arc::new(Semaphore::new(FUSE_LOCK_WAITS_MAX)),
-            has_warned: Arc::default(),
+            lock_waits: Arc::default(),
         }
     }
 
@@ -302,30 +301,23 @@ impl Adapter {
 
     pub fn lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
         if !lock.wait {
-            return self.run(request, 0, reply, |call| async move { call.lock(lock).await });
+            return self.run(request, 0, reply, |call| async move { call.lock(lock, &Signal::new()).await });
         }
         // Waits may last long, so they have their own limit. Otherwise they could block the request that would end
         // them.
-        let Ok(permit) = self.lock_waits.clone().try_acquire_owned() else { return reply.error(Errno::ENOLCK) };
-        let call = self.call(request);
-        let (has_warned, mounted) = (self.has_warned.clone(), self.mounted.clone());
+        let (id, signal, waits) = (request.request_id(), Arc::new(Signal::new()), self.lock_waits.clone());
+        match waits.lock() {
+            waits if waits.len() >= FUSE_LOCK_WAITS_MAX => return reply.error(Errno::ENOLCK),
+            mut waits => waits.insert(id, signal.clone()),
+        };
+        let (call, mounted) = (self.call(request), self.mounted.clone());
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
-            let (tid, locked) = (call.tid, mounted.watch_for_outage(Box::pin(call.lock(lock))));
-            // If the caller is in a pid namespace that this process cannot see, its signals are unknown.
-            let outcome = match tid {
-                0 => waiting::bounded(tid, call.arrived + mounted.options.timeout, locked).await,
-                _ => waiting::unless_killed(tid, locked).await,
-            };
-            if tid == 0 && outcome == Err(Errno::ETIMEDOUT) && !has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    "a program's wait for a lock timed out, because this mount cannot see the program's process: run the mount \
-                     in the pid namespace of its users (docker run --pid=host; Kubernetes: hostPID: true)"
-                );
-            }
+            let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
+            let outcome = waiting::until_signal(&signal, locked).await;
+            waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);
             reply.respond(outcome, &mounted);
-            drop(permit);
         });
     }
 }

@@ -30,7 +30,7 @@
 //! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`abi::wire`] reads it from the
 //! kernel's bytes.
 //!
-//! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.19.
+//! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.21.
 
 mod abi;
 mod activity;

@@ -5,7 +5,6 @@
 //! the kernel sends a request only after the reply to the previous one.
 
 use super::abi::translate::{self, CreateMode};
-use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
 use super::files::alias::is_alias;
 use super::kernel_cache::places::Route;
@@ -21,9 +20,9 @@ use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
     KernelConfig, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyBmap,
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
-use keelfs_fs::{AttributeChanges, CAPABILITIES, LockMode, LockOwner, NewNode};
+use keelfs_fs::{AttributeChanges, CAPABILITIES, LockMode, LockOwner, LockRange, NewNode};
 use std::ffi::OsStr;
 use std::future::ready;
 use std::os::unix::ffi::OsStrExt;
@@ -31,6 +30,30 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 impl Adapter {
+    /// `fcntl` and `flock`.
+    fn set_lock(
+        &self,
+        request: &Request,
+        (inode, handle): (INodeNo, FileHandle),
+        (owner, pid): (LockOwner, u32),
+        (range, kind): (LockRange, i32),
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let mode = match translate::lock_mode(kind) {
+            Ok(mode) => mode,
+            Err(errno) => return reply.error(errno),
+        };
+        let ino = self.mounted.ino(inode);
+        // Nothing in a snapshot changes, so shared locks need no record.
+        if is_alias(ino) {
+            return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
+        }
+        let wait = sleep && mode != LockMode::Unlock;
+        let lock = LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed: false };
+        self.lock(request, lock, reply);
+    }
+
     /// `mknod`, `mkdir` and `symlink`.
     fn make(
         &self,
@@ -80,7 +103,7 @@ impl Filesystem for Adapter {
         self.negotiate(config)
     }
 
-    fn destroy(&mut self) {
+    fn destroy(&self) {
         self.mounted.files.handles().close_all();
         for (ino, owner) in self.mounted.locks.all_released() {
             self.mounted.release(ino, vec![owner]);
@@ -552,30 +575,31 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
-        let parsed = ParsedLock { fh: handle.0, owner: owner.0, start, end, kind, pid };
-        let owner = match wire::is_flock(request, parsed) {
-            Some(true) => LockOwner::Flock(owner.0),
-            Some(false) => LockOwner::Posix(owner.0),
-            None => {
-                tracing::error!("cannot lock: this kernel's lock requests have an unknown layout");
-                return reply.error(Errno::ENOLCK);
-            }
-        };
-        let mode = match translate::lock_mode(kind) {
-            Ok(mode) => mode,
-            Err(errno) => return reply.error(errno),
-        };
-        let (ino, range) = (self.mounted.ino(inode), translate::lock_range(start, end));
-        // Nothing in a snapshot changes, so shared locks need no record.
-        if is_alias(ino) {
-            return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
+        let (owner, range) = (LockOwner::Posix(owner.0), translate::lock_range(start, end));
+        self.set_lock(request, (inode, handle), (owner, pid), (range, kind), sleep, reply);
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: fuser::LockOwner,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let (owner, range) = (LockOwner::Flock(owner.0), LockRange { start: 0, end: u64::MAX });
+        self.set_lock(request, (inode, handle), (owner, pid), (range, kind), sleep, reply);
+    }
+
+    /// Programs expect `EINTR` only from a wait for a lock. fuser calls again if the wait's handler is still running.
+    fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
+        if let Some(signal) = self.lock_waits.lock().get(&id) {
+            let _ = signal.set(());
         }
-        let wait = sleep && mode != LockMode::Unlock;
-        self.lock(
-            request,
-            LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed: false },
-            reply,
-        );
+        Ok(())
     }
 
     // --- not supported, or done by the kernel

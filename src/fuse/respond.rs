@@ -27,7 +27,7 @@ const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 /// The unit of `statfs(2)`, in bytes.
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
-/// The target and message that fuser 0.19 logs as an error if the kernel no longer knows the request of a reply. This
+/// The target and message that fuser 0.21 logs as an error if the kernel no longer knows the request of a reply. This
 /// is normal after the caller was killed, so the log suppresses it.
 pub fn log_of_killed_caller() -> (&'static str, String) {
     let unknown = std::io::Error::from_raw_os_error(libc::ENOENT);

@@ -223,7 +223,7 @@ pub fn kernel_lock_range(range: LockRange) -> (u64, u64) {
 mod tests {
     use super::*;
 
-    /// How fuser 0.19 converts a `timespec` of a request (its `time.rs`).
+    /// How fuser 0.21 converts a `timespec` of a request (its `time.rs`).
     fn as_fuser_receives(seconds: i64, nanos: u32) -> SystemTime {
         match seconds >= 0 {
             true => UNIX_EPOCH + Duration::new(seconds as u64, nanos),
@@ -232,7 +232,7 @@ mod tests {
         }
     }
 
-    /// How fuser 0.19 converts a `SystemTime` in a reply.
+    /// How fuser 0.21 converts a `SystemTime` in a reply.
     fn as_fuser_sends(time: SystemTime) -> (i64, u32) {
         match time.duration_since(UNIX_EPOCH) {
             Ok(d) => (d.as_secs() as i64, d.subsec_nanos()),

@@ -1,6 +1,6 @@
 //! Notifications to the kernel.
 //!
-//! fuser 0.19 lacks one of them, hides the result of another, and cannot send a third without data.
+//! fuser 0.21 lacks one of them, hides the result of another, and cannot send a third without data.
 
 use super::places::Places;
 use crate::mount::root::Root;

@@ -1,6 +1,6 @@
 //! Mounting and unmounting.
 //!
-//! keelfs mounts itself and passes the open device to fuser, because the `mnt` module of fuser 0.19 cannot set the file
+//! keelfs mounts itself and passes the open device to fuser, because the `mnt` module of fuser 0.21 cannot set the file
 //! system type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the setuid program
 //! `fusermount3`.
 //!

@@ -9,9 +9,8 @@
 //! continues in the background until it succeeds, and a new lock request on the same inode waits for it. So a program
 //! that locks right after a close does not conflict with the lock of the closed file.
 //!
-//! A wait for a lock has no deadline, except for callers whose signals this process cannot see. It ends with the grant
-//! or with a signal to the caller. If both happen at once, the caller may keep the lock, as POSIX allows. If the caller
-//! is killed, the lock that its request may have got is released.
+//! A wait for a lock has no deadline. It ends with the grant or with a signal to the caller. If both happen at once, the
+//! caller may keep the lock, as POSIX allows. If the wait is abandoned, the lock that it may have got is released.
 //!
 //! On some files, the locks of one mount exclude all other mounts ([`claims`](crate::locks::claims)).
 //!
@@ -20,7 +19,7 @@
 
 use super::call::Call;
 use crate::abi::errno::{Kind, of_failure, of_refusal};
-use crate::callers::signals;
+use crate::abi::waiting::Signal;
 use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
 use crate::locks::indexes::LMDB_RANGE;
 use crate::locks::{Begin, Requester};
@@ -38,7 +37,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// How often the signals of a caller that waits for a lock are checked.
+/// The longest step of a wait for a lock that does not notice a signal.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum time between two queries whether a lock has been granted, however often the state changes.
 const QUERY_INTERVAL: Duration = Duration::from_millis(5);
@@ -98,23 +97,23 @@ impl Call {
         Ok(holder.map(|holder| if holder.session == session { holder } else { LockHolder { pid: 0, ..holder } }))
     }
 
-    pub async fn lock(&self, request: LockRequest) -> Result<(), Errno> {
+    pub async fn lock(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
             _ if request.range == LMDB_RANGE && self.mounted.locks.indexes().has_name_of_lmdb(request.ino) => {
-                Box::pin(self.acquire_for_lmdb(request)).await
+                Box::pin(self.acquire_for_lmdb(request, signal)).await
             }
-            LockMode::Shared | LockMode::Exclusive => self.acquire(request).await,
+            LockMode::Shared | LockMode::Exclusive => self.acquire(request, signal).await,
         }
     }
 
-    async fn acquire_for_lmdb(&self, request: LockRequest) -> Result<(), Errno> {
+    async fn acquire_for_lmdb(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         let (locks, ino) = (&self.mounted.locks, request.ino);
         let was_turned_away = locks.indexes().take_turned_away(ino, request.handle);
         match (request.mode, request.wait) {
             (LockMode::Exclusive, false) => {
                 locks.indexes().recognize(ino);
-                let acquired = self.acquire(request).await;
+                let acquired = self.acquire(request, signal).await;
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
                     let until = Instant::now() + self.mounted.options.timeout;
                     locks.indexes().note_turned_away(ino, request.handle, until);
@@ -129,7 +128,7 @@ impl Call {
                 self.mounted.warnings.warn("lmdb", message);
                 Err(Errno::EAGAIN)
             }
-            _ => self.acquire(request).await,
+            _ => self.acquire(request, signal).await,
         }
     }
 
@@ -152,10 +151,10 @@ impl Call {
         Ok(())
     }
 
-    async fn acquire(&self, request: LockRequest) -> Result<(), Errno> {
+    async fn acquire(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         loop {
-            self.wait_for_releases(request).await?;
-            match self.try_acquire(request).await {
+            self.wait_for_releases(request, signal).await?;
+            match self.try_acquire(request, signal).await {
                 Ok(Outcome::Held) => return Ok(()),
                 Ok(Outcome::Interrupted) => return Err(Errno::EINTR),
                 Ok(Outcome::Retry) => {}
@@ -167,7 +166,7 @@ impl Call {
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
-            if request.wait && signals::interrupted(self.tid) {
+            if request.wait && signal.initialized() {
                 return Err(Errno::EINTR);
             }
             tokio::time::sleep(QUERY_INTERVAL).await;
@@ -176,20 +175,20 @@ impl Call {
 
     /// Wait until no release on the inode is in progress. Requests that do not wait for a lock wait here until the
     /// deadline.
-    async fn wait_for_releases(&self, request: LockRequest) -> Result<(), Errno> {
+    async fn wait_for_releases(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         loop {
             let until = if request.wait { Instant::now() + SIGNAL_INTERVAL } else { self.deadline };
             let released = self.mounted.locks.wait_for_releases(request.ino);
             match tokio::time::timeout_at(until.into(), released).await {
                 Ok(()) => return Ok(()),
                 Err(_) if !request.wait => return Err(Errno::ETIMEDOUT),
-                Err(_) if signals::interrupted(self.tid) => return Err(Errno::EINTR),
+                Err(_) if signal.initialized() => return Err(Errno::EINTR),
                 Err(_) => {}
             }
         }
     }
 
-    async fn try_acquire(&self, request: LockRequest) -> Result<Outcome, Failure> {
+    async fn try_acquire(&self, request: LockRequest, signal: &Signal) -> Result<Outcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
         // The new holder would share pages with the former one, and its stores would be dropped with them.
@@ -211,7 +210,7 @@ impl Call {
         let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
         let mut attempt = Attempt::start(self, request, requester, deadline);
         let outcome = match attempt.reply().await {
-            Ok(Reply::Waiting) => self.await_grant(request, session, cancels).await,
+            Ok(Reply::Waiting) => self.await_grant(request, session, cancels, signal).await,
             Ok(_) => Ok(Outcome::Held),
             // The next attempt finds out whether this handle held locks in that session.
             Err(Failure::Refused(Refusal::SessionEnded)) => Ok(Outcome::Retry),
@@ -221,10 +220,16 @@ impl Call {
         outcome
     }
 
-    async fn await_grant(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
+    async fn await_grant(
+        &self,
+        request: LockRequest,
+        session: SessionId,
+        cancels: u64,
+        signal: &Signal,
+    ) -> Result<Outcome, Failure> {
         let mut seen = LogIndex(0);
         loop {
-            if signals::interrupted(self.tid) {
+            if signal.initialized() {
                 return self.cancel(request, session, cancels).await;
             }
             match self.standing(request, session).await {
