@@ -168,8 +168,16 @@ impl RaftLogReader<Types> for Store {
             Bound::Included(from) => *from,
             _ => held.start,
         };
-        self.pieces(from..held.end).map_ok(|piece| stream::iter(piece).map(Ok)).try_flatten().boxed()
+        self.pieces(from..held.end).map_ok(|piece| stream::iter(piece).map(without_body).map(Ok)).try_flatten().boxed()
     }
+}
+
+/// openraft reads up to 1,024 entries ahead of apply, which would keep their bodies in memory.
+fn without_body(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(proposal) = &mut entry.payload {
+        proposal.body = log::Body::Absent(body_length(&proposal.body));
+    }
+    entry
 }
 
 /// How many of these entries one request may contain: at least one.
