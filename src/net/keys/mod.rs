@@ -38,7 +38,7 @@ use files::{CERTIFICATE, KEY, KeyTexts, Result, bad, certificates, check_unencry
 use parking_lot::Mutex;
 use revoked::SignedList;
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
@@ -167,7 +167,7 @@ impl Keys {
         };
         let lists = SignedList::parse_all(texts.revoked.as_deref(), &trust.authorities)?;
         let mismatch = |why: rustls::Error| KeysError::new(format!("{CERTIFICATE} and {KEY} do not match: {why}"));
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(trust::cryptography());
         let client = client_config(provider.clone(), trust.roots.clone(), chain.clone(), key.clone_key());
         let server = server_config(provider, trust.verifier.clone(), chain.clone(), key);
         let inner = Inner {

@@ -10,7 +10,7 @@
 
 use super::certificate::Serial;
 use super::files::{REVOKED, Result, bad};
-use rustls::crypto::ring;
+use super::trust::cryptography;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ fn has_signed(authority: &CertificateDer, list: &[u8]) -> bool {
         })
     });
     let Ok((signed, signature)) = parts else { return false };
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = cryptography().signature_verification_algorithms.all;
     let Ok(authority) = EndEntityCert::try_from(authority) else { return false };
     algorithms.iter().any(|algorithm| authority.verify_signature(*algorithm, &signed, &signature).is_ok())
 }

@@ -2,13 +2,21 @@
 
 use super::files::{AUTHORITY, KeysError, Result, certificates};
 use crate::tls_error::describe;
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, Error, RootCertStore};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but aws-lc would add a large C library to each build"
+)]
+pub fn cryptography() -> CryptoProvider {
+    ring::default_provider()
+}
 
 /// The end of the year 9999.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
@@ -30,7 +38,7 @@ impl Trust {
             roots.add(authority.clone()).map_err(|why| unusable(why.to_string()))?;
         }
         let roots = Arc::new(roots);
-        let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
+        let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), Arc::new(cryptography()));
         let verifier = builder.build().map_err(|why| unusable(why.to_string()))?;
         Ok(Arc::new(Trust { text: text.into(), authorities, roots, verifier }))
     }
