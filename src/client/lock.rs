@@ -18,8 +18,8 @@ use super::read::check_is_file;
 use super::transaction::Transaction;
 use crate::bugs::{self, Bug};
 use crate::fs::{
-    Attributes, Command, ExpiryChange, Ino, Location, LockMode, LockOwner, LockRange, LockStatus, LogIndex, NewNode,
-    Refusal, Reply,
+    Attributes, Command, ExpiryChange, Ino, Location, LockMode, LockOwner, LockRange, LockStatus, NewNode, Refusal,
+    Reply,
 };
 use crate::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
 use crate::proxy::{Failure, InUse, Sender, ask, since_boot};
@@ -41,6 +41,8 @@ const TRY_TIMES: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
 /// The shortest time between two questions whether the lock was granted, however often the tree changes.
 const ASK_PAUSE: Duration = Duration::from_millis(10);
+/// How often a waiter checks that it still reaches the cluster.
+const REACHED_EVERY: Duration = Duration::from_secs(5);
 /// How often the clock is read. Timers do not count sleep.
 const CLOCK_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a waiter that has lost its place in the queue asks again.
@@ -294,7 +296,8 @@ impl LockSession {
 
     /// Wait until the queued request is granted. Returns its generation.
     async fn await_grant(&self, ino: Ino) -> Result<u64, Failure> {
-        let (client, mut seen) = (&self.client, LogIndex(0));
+        let client = &self.client;
+        let mut waiter = client.proxy.lock_waiter(self.sender.session, (ino, OWNER, WHOLE_FILE));
         let status = || ask::lock_status(ino, self.sender.session, OWNER, WHOLE_FILE);
         loop {
             // The nearest node may be behind, so only "still waiting" is taken from it.
@@ -305,8 +308,8 @@ impl LockSession {
                     LockStatus::Waiting => {}
                 }
             }
-            sleep(ASK_PAUSE).await;
-            seen = client.proxy.changed_since(seen, Instant::now() + TRY_TIMES[0]).await;
+            // Without a cluster, the next query fails.
+            let _ = tokio::time::timeout(REACHED_EVERY, waiter.turn()).await;
         }
     }
 }

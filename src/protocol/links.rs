@@ -26,7 +26,7 @@ pub enum Lane {
     Confirm,
     /// What a client that keeps answers has to drop, and probes.
     Renewal,
-    /// Watchers, whose requests wait.
+    /// Requests that wait for events or locks.
     Events,
     /// Queued entries, for which requests on the other connections may wait.
     Queue,
@@ -126,7 +126,7 @@ impl Links {
     ) -> BoxFuture<'_, Result<(Response, Bytes), TryError>> {
         Box::pin(async move {
             let to = match request {
-                Request::AwaitEvents(_) => To { lane: Lane::Events, ..to },
+                Request::AwaitEvents(_) | Request::AwaitLocks(_) => To { lane: Lane::Events, ..to },
                 Request::Flush(_) => To { lane: Lane::Queue, ..to },
                 _ => to,
             };

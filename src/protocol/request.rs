@@ -189,6 +189,8 @@ requests! {
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
     /// Whether the session [may rest](fs::State::may_rest), by a state that is not older than `heard`.
     MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
+    /// The [waiting requests](fs::State::lock_waits) of a session, as soon as their hash is another one, or the time is up.
+    AwaitLocks { session: SessionId, seen: u128, count_max: u16, wait_ms: u32 } -> LockWaits((Vec<fs::LockWait>, u128));
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,6 +266,7 @@ impl Request {
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
             Request::GetActivity(_) | Request::GetUsersOfDeleted(_) => ACTIVITY_BYTES_MAX,
+            Request::AwaitLocks(wait) => usize::from(wait.count_max) * size_of::<fs::LockWait>(),
             Request::ListOpenFiles(_) => REPORTING_MOUNTS_MAX * (OPEN_FILES_MAX * 9 + 1024),
             Request::FetchBody(FetchBody { part }) => (part.length as usize).min(BODY_BYTES_MAX),
             Request::RunQuery(RunQuery { query, .. })

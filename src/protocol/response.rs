@@ -56,6 +56,7 @@ pub enum Response {
     Labels(Vec<String>),
     OpenFiles(Vec<OpenFiles>),
     Rest(bool),
+    LockWaits((Vec<fs::LockWait>, u128)),
 }
 
 /// The response to [`Submit`](crate::Submit) on the wire.

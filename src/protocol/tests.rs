@@ -181,11 +181,12 @@ fn requests() -> Vec<Request> {
     ];
     let about_witnesses = changes.map(|change| ChangeMembers { change, wait_ms }.into());
     let about_files = [ListOpenFiles {}.into(), ReportOpenFiles { session: SessionId(7), files: vec![Ino(2)] }.into()];
-    let later = about_users.into_iter().chain(about_witnesses).chain(about_files).chain([MayRest {
-        session: SessionId(7),
-        heard: fs::ClusterTime(9),
-    }
-    .into()]);
+    let session = SessionId(7);
+    let about_sessions = [
+        MayRest { session, heard: fs::ClusterTime(9) }.into(),
+        AwaitLocks { session, seen: 8, count_max: 9, wait_ms }.into(),
+    ];
+    let later = about_users.into_iter().chain(about_witnesses).chain(about_files).chain(about_sessions);
     requests.into_iter().chain(queries().into_iter().map(query)).chain(later).collect()
 }
 
@@ -282,6 +283,7 @@ fn responses() -> Vec<Response> {
         Response::Labels(vec!["c".into()]),
         Response::OpenFiles(vec![open]),
         Response::Rest(true),
+        Response::LockWaits((vec![(Ino(2), lock().owner, lock().range)], 8)),
     ];
     responses.into_iter().chain(answers().into_iter().map(Ok).map(Response::Answer)).chain(about_users).collect()
 }

@@ -44,10 +44,11 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use keelfs_base::timing::{RECALL_TIME_MIN, SESSION_CONFIRMED_TIME};
 use keelfs_fs::{
-    Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, MountProfile, Query, Refusal, Reply, Request,
-    SessionId,
+    Answer, Command, Credentials, DirectoryEntry, Ino, LockWait, LogIndex, MountProfile, Query, Refusal, Reply,
+    Request, SessionId,
 };
 use keelfs_protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedQuery};
+use session::lock_waits::{LockWaiter, LockWaits};
 use session::shared::Shared;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -61,6 +62,7 @@ const CLOSE_TIME: Duration = Duration::from_secs(5);
 pub struct Proxy {
     shared: Arc<Shared>,
     behind: Arc<OnceLock<Arc<Behind>>>,
+    lock_waits: LockWaits,
 }
 
 /// [`Request::sessionless`], for programs that know it by this path.
@@ -87,7 +89,7 @@ impl Proxy {
     fn new(client: &Client, label: &str) -> Proxy {
         let shared = Arc::new(Shared::new(client.for_session(), label));
         tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
-        Proxy { shared, behind: Arc::default() }
+        Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
     }
 
     /// Execute a command once. If the future is dropped, the command may or may not be executed.
@@ -467,6 +469,12 @@ impl Proxy {
     pub async fn changed_since(&self, seen: LogIndex, deadline: Instant) -> LogIndex {
         let changed = self.shared.client.ask(|wait_ms| AwaitChange { seen, wait_ms }, deadline).await;
         changed.map_or(seen, |index| index.max(seen))
+    }
+
+    /// For a request that the cluster has queued.
+    #[doc(hidden)]
+    pub fn lock_waiter(&self, session: SessionId, wait: LockWait) -> LockWaiter {
+        self.lock_waits.waiter(self.nodes(), session, wait)
     }
 
     /// Let the session expire. Later commands fail with [`Failure::Stopped`].

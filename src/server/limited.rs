@@ -114,7 +114,12 @@ impl Scope<'_> {
             Request::ReportOpenFiles(report) if !self.owns(&server.inner.replica.state(), report.session) => {
                 respond::<ReportOpenFiles>(Ok(()))
             }
+            // No session has the number 0, so the list is empty, as for a session that has ended.
+            Request::AwaitLocks(wait) if !self.owns(&server.inner.replica.state(), wait.session) => {
+                return Ok(server.answer(None, AwaitLocks { session: SessionId(0), ..wait }.into(), body).await);
+            }
             Request::GetOrphans(_)
+            | Request::AwaitLocks(_)
             | Request::MayRest(_)
             | Request::ReportOpenFiles(_)
             | Request::AwaitChange(_)

@@ -159,6 +159,7 @@ impl Server {
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::EndView(end) => self.end_view(end),
             Request::AwaitChange(wait) => self.await_change(wait).await,
+            Request::AwaitLocks(wait) => self.await_locks(wait).boxed().await,
             Request::AwaitEvents(wait) => respond::<AwaitEvents>(self.await_events(wait).boxed().await),
             Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),
             Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
@@ -273,6 +274,21 @@ impl Server {
         // Without a change in time, this is the old index.
         let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
         respond::<AwaitChange>(Ok(*applied.borrow()))
+    }
+
+    async fn await_locks(&self, AwaitLocks { session, seen, count_max, wait_ms }: AwaitLocks) -> Response {
+        let (replica, until) = (&self.inner.replica, deadline(wait_ms));
+        let mut applied = replica.applied();
+        loop {
+            let state = replica.state();
+            let (all_locks, (waits, hash)) = (state.locks_hash(), state.lock_waits(session, count_max.into()));
+            drop(state);
+            let changed =
+                async { while applied.changed().await.is_ok() && replica.state().locks_hash() == all_locks {} };
+            if hash != seen || Instant::now() >= until || timeout_at(until.into(), changed).await.is_err() {
+                return respond::<AwaitLocks>(Ok((waits, hash)));
+            }
+        }
     }
 
     fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> (Response, Bytes) {

@@ -1,13 +1,28 @@
 //! Lock commands. Locks are on existing inodes.
 
+use crate::state::hash::hash_of;
 use crate::state::locks::Locks;
 use crate::state::{Entry, State};
-use crate::{Command, LockHolder, LockMode, Outcome, Refusal, Reply, SessionId};
+use crate::{Command, LockHolder, LockMode, LockWait, Outcome, Refusal, Reply, SessionId};
 
 impl State {
     /// The files with locks or waiting requests. A file counts once for each session that has some.
     pub fn locked_files(&self) -> usize {
         self.locks.locked_files()
+    }
+
+    /// Changes with each lock and each waiting request.
+    #[doc(hidden)]
+    pub fn locks_hash(&self) -> u128 {
+        self.locks.hash()
+    }
+
+    /// The first waiting requests of a session, and their hash.
+    #[doc(hidden)]
+    pub fn lock_waits(&self, session: SessionId, count_max: usize) -> (Vec<LockWait>, u128) {
+        let waits: Vec<_> = self.locks.waits_of(session).take(count_max).collect();
+        let hash = hash_of(&waits);
+        (waits, hash)
     }
 
     /// The owners that wait for a lock. An owner counts once for each file.

@@ -1,6 +1,6 @@
 //! The arguments of commands on files and locks. Most stand for the flags of a system call.
 
-use super::types::{LogIndex, Timestamp};
+use super::types::{Ino, LogIndex, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -129,6 +129,9 @@ pub enum LockOwner {
     /// `flock(2)`. The number is the kernel's lock owner; the range is the whole file.
     Flock(u64),
 }
+
+/// A queued request of a session for a lock.
+pub type LockWait = (Ino, LockOwner, LockRange);
 
 /// The bytes `start..=end`. `end` is `u64::MAX` for a range without an end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

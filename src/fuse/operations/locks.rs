@@ -28,8 +28,7 @@ use bytes::Bytes;
 use fuser::Errno;
 use futures_util::future::BoxFuture;
 use keelfs_fs::{
-    Command, Credentials, Harm, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
-    SessionId,
+    Command, Credentials, Harm, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, Refusal, Reply, SessionId,
 };
 use keelfs_proxy::Failure;
 use keelfs_proxy::ask;
@@ -39,7 +38,7 @@ use tokio::task::JoinHandle;
 
 /// The longest step of a wait for a lock that does not notice a signal.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
-/// Minimum time between two queries whether a lock has been granted, however often the state changes.
+/// The pause between two attempts, and between two looks at a lock that this mount keeps.
 const QUERY_INTERVAL: Duration = Duration::from_millis(5);
 /// Time limit of one attempt to release locks or to queue for one, and the pause before the next release attempt.
 const ATTEMPT_TIME: Duration = Duration::from_secs(30);
@@ -227,10 +226,19 @@ impl Call {
         cancels: u64,
         signal: &Signal,
     ) -> Result<Outcome, Failure> {
-        let mut seen = LogIndex(0);
+        let wait = (request.ino, request.owner, request.range);
+        let mut waiter = (!request.is_claimed).then(|| self.proxy().lock_waiter(session, wait));
         loop {
-            if signal.initialized() {
-                return self.cancel(request, session, cancels).await;
+            let turn = async {
+                match &mut waiter {
+                    Some(waiter) => waiter.turn().await,
+                    None => tokio::time::sleep(QUERY_INTERVAL).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = signal.wait() => return self.cancel(request, session, cancels).await,
+                () = turn => {}
             }
             match self.standing(request, session).await {
                 Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
@@ -239,10 +247,6 @@ impl Call {
                 Some(LockStatus::Held { .. }) => return self.confirm(request, session, Outcome::Retry).await,
                 Some(LockStatus::Gone) => return Ok(Outcome::Retry),
                 Some(LockStatus::Waiting) | None => {}
-            }
-            tokio::time::sleep(QUERY_INTERVAL).await;
-            if !request.is_claimed {
-                seen = self.proxy().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
             }
         }
     }

@@ -10,6 +10,7 @@
 
 pub mod current;
 pub mod keepalive;
+pub mod lock_waits;
 pub mod opens;
 pub mod shared;
 

@@ -33,8 +33,8 @@ pub use inode::InodeLocks;
 
 use super::hash::hash_of;
 use crate::{
-    Broken, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Outcome, Refusal, Reply, SessionId,
-    ensure,
+    Broken, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LockWait, LogIndex, Outcome, Refusal, Reply,
+    SessionId, ensure,
 };
 use imbl::{OrdMap, OrdSet};
 use inode::Claimant;
@@ -190,6 +190,15 @@ impl Locks {
     /// Waiting requests on the inode, in order.
     pub fn waiting(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
         self.get(ino).into_iter().flat_map(|locks| locks.waiting().iter().copied())
+    }
+
+    pub fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
+        let first = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
+        let waits = self.waits.range(first..).take_while(|(claimant, _)| claimant.session == session);
+        let inodes: BTreeSet<Ino> = waits.map(|(_, ino)| *ino).collect();
+        inodes.into_iter().flat_map(move |ino| {
+            self.waiting(ino).filter(move |lock| lock.session == session).map(move |lock| (ino, lock.owner, lock.range))
+        })
     }
 
     /// The inodes on which a session holds a lock or waits for one.
