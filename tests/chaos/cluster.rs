@@ -29,6 +29,8 @@ const LIBFAKETIME: [&str; 2] =
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub binary: PathBuf,
+    /// The program of an earlier release.
+    pub mixed: Option<PathBuf>,
     pub directory: PathBuf,
     /// The mount option `timeout=`, in seconds.
     pub timeout_s: u64,
@@ -58,6 +60,11 @@ pub struct Cluster {
     pub network: Rc<Network>,
     id: Uuid,
     runtime: tokio::runtime::Runtime,
+}
+
+/// In a mixed cluster. The first node founds it, in a format that both releases read.
+pub fn runs_earlier_release(place: u64) -> bool {
+    !place.is_multiple_of(2)
 }
 
 pub fn libfaketime() -> Option<&'static str> {
@@ -125,9 +132,13 @@ impl Cluster {
         for member in 1..=self.data_nodes() {
             words.extend(["--member".into(), format!("{member}={}:{PORT}", address(member))]);
         }
-        let binary = self.setup.binary.to_string_lossy().into_owned();
+        let binary = self.program(runs_earlier_release(id)).to_string_lossy().into_owned();
         let words: Vec<&str> = std::iter::once(binary.as_str()).chain(words.iter().map(String::as_str)).collect();
         host::try_run(&words).map(drop)
+    }
+
+    fn program(&self, is_earlier: bool) -> &Path {
+        self.setup.mixed.as_ref().filter(|_| is_earlier).unwrap_or(&self.setup.binary)
     }
 
     pub fn data(&self, id: u64) -> PathBuf {
@@ -166,7 +177,9 @@ impl Cluster {
         if faked && self.setup.own_clocks {
             command.arg("env").args(self.faked_clock(id));
         }
-        command.arg(&self.setup.binary).args(words).env("KEELFS_REWRITE", "always").stdin(Stdio::null());
+        // Each release's mounts use nodes of both.
+        let is_earlier = if name == "mount" { [2, 3].contains(&id) } else { runs_earlier_release(id) };
+        command.arg(self.program(is_earlier)).args(words).env("KEELFS_REWRITE", "always").stdin(Stdio::null());
         command.stderr(output.try_clone().map_err(|e| e.to_string())?).stdout(output);
         command.spawn().map_err(|e| format!("cannot start {name} {id}: {e}"))
     }

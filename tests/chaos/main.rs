@@ -8,6 +8,7 @@
 //! | `host`, `disk` | namespaces and packet filters; loop-mounted disks that lose power, fill up and fail |
 //! | `cluster` | the processes and their status |
 //! | `nemesis` | the faults |
+//! | `mixed` | what nodes of two releases exchange before the faults |
 //! | `client`, `workload` | what clients do, and how each workload is checked |
 //! | `history`, `final_tree`, `logcheck` | what clients saw; the tree at the end; the committed log |
 //! | `selftest` | tests of the checks |
@@ -29,6 +30,7 @@ mod final_tree;
 mod history;
 mod host;
 mod logcheck;
+mod mixed;
 mod nemesis;
 mod run;
 mod selftest;
@@ -63,6 +65,9 @@ struct Arguments {
     /// The keelfs program [default: the one that was built with this test]
     #[arg(long)]
     bin: Option<PathBuf>,
+    /// A program of an earlier release, for every other node and two of the mounts
+    #[arg(long)]
+    mixed: Option<PathBuf>,
     /// Directory for disks and mounts, which need some gigabytes, mostly sparse [default: a temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -193,6 +198,7 @@ fn fail_over(arguments: &Arguments, kills: usize, root: &Path, network: &Rc<Netw
     let binary = binary(arguments);
     let setup = Setup {
         binary,
+        mixed: arguments.mixed.clone(),
         directory: directory.clone(),
         timeout_s: 30,
         stale_reads: false,
@@ -239,6 +245,7 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, netw
             nemesis,
             seconds: arguments.seconds,
             binary: binary(arguments),
+            mixed: arguments.mixed.clone(),
             directory: directory.clone(),
             ease: arguments.ease,
             stale_reads: arguments.stale_reads,

@@ -6,9 +6,9 @@ use crate::common::random::{Choose, Rng};
 use crate::final_tree::FinalTree;
 use crate::history::{Call, History, Nanos, Op, Outcome, now};
 use crate::host::{self, Network, until};
-use crate::logcheck;
 use crate::nemesis::{Context, Needs, Nemesis};
 use crate::workload::{self, Workload};
+use crate::{logcheck, mixed};
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -47,6 +47,7 @@ pub struct Plan {
     pub nemesis: &'static Nemesis,
     pub seconds: u64,
     pub binary: PathBuf,
+    pub mixed: Option<PathBuf>,
     pub directory: PathBuf,
     pub ease: u64,
     pub stale_reads: bool,
@@ -101,6 +102,7 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     let mut rng = Rng::with_seed(plan.seed);
     let setup = Setup {
         binary: plan.binary.clone(),
+        mixed: plan.mixed.clone(),
         directory: plan.directory.clone(),
         timeout_s: if plan.nemesis.unnoticed { DEFAULT_TIMEOUT_S } else { *rng.pick(&[4, 10, DEFAULT_TIMEOUT_S]) },
         stale_reads: plan.stale_reads,
@@ -121,6 +123,14 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     stages.end("prepare");
     let mut clients = Clients::start(&cluster, plan, &chosen)?;
     std::thread::sleep(WARM_UP);
+    if plan.mixed.is_some() {
+        // The release that leads last meets the first fault.
+        let is_earlier_first = rng.percent(50);
+        for is_earlier in [is_earlier_first, !is_earlier_first] {
+            report.notes.push(mixed::lead_and_send_snapshot(&mut cluster, is_earlier)?);
+        }
+        stages.end("releases");
+    }
     let episodes = run_episodes(plan, &mut cluster, &mut rng, report);
     let healed = now();
     stages.end("nemesis");
