@@ -16,7 +16,7 @@ use tokio::time::{sleep_until, timeout};
 /// How long a node keeps a request. The next one goes to the node that the client uses by then.
 const WAIT_MS: u32 = 2000;
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// Room in the list for waits that begin during a request.
+/// A node reserves memory for the longest list that a request allows. After a full list, the next request allows more.
 const SPARE_WAITS: usize = 64;
 /// A waiter that is not listed asks after these pauses. Its wait may have ended before the node saw it, or the node is of
 /// an earlier release.
@@ -47,7 +47,7 @@ impl LockWaits {
     async fn follow(self, client: Client, session: SessionId, list: List) {
         let mut seen = 0;
         while !self.end_if_unused(session, &list) {
-            let count_max = u16::try_from(list.receiver_count() + SPARE_WAITS).unwrap_or(u16::MAX);
+            let count_max = u16::try_from(2 * list.borrow().len() + SPARE_WAITS).unwrap_or(u16::MAX);
             let request = |wait_ms: u32| AwaitLocks { session, seen, count_max, wait_ms: wait_ms.min(WAIT_MS) };
             let deadline = Instant::now() + REQUEST_TIME;
             match client.ask(request, deadline).await {
