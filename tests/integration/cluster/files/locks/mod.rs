@@ -9,6 +9,7 @@ mod lmdb;
 mod ranges;
 mod waits;
 
+use crate::cluster::shell::script;
 use crate::common::process::kill_group;
 use crate::common::{Cluster, wait_for, xattr};
 use agent::generation;
@@ -41,6 +42,17 @@ fn locks_exclude_each_other_between_mounts_and_end_with_their_holder() {
     a_killed_holder(&cluster);
     silent_mounts_lose_their_sessions(&cluster);
     cluster.expect_agreement();
+}
+
+#[test]
+fn waiters_ask_only_when_it_is_their_turn() {
+    script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("crowd.sh"));
+}
+
+/// Holds [L5].
+#[test]
+fn a_signal_ends_only_a_wait_for_a_lock_also_in_another_pid_namespace() {
+    script(&Cluster::start(1, []), include_str!("signals.sh"));
 }
 
 /// Many cases on one cluster, each with its own files.
