@@ -16,21 +16,25 @@ const FIRST_CHECK_AFTER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The proxy should keep the deadline. If it does not, the request fails this much later.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a wait for a lock may take to leave the cluster's queue. After that time, it leaves in the background.
-const CANCEL_TIME: Duration = Duration::from_secs(1);
 
 /// Set when the caller has got a signal.
 pub type Signal = tokio::sync::SetOnce<()>;
 
-/// Run `work`, which ends by itself after the signal unless the cluster is slow.
-pub async fn until_signal(signal: &Signal, work: impl Future<Output = Result<(), Errno>>) -> Result<(), Errno> {
-    let abandoned = async {
-        signal.wait().await;
-        tokio::time::sleep(CANCEL_TIME).await;
-    };
+/// Run `work`, which ends by itself after the signal. A living caller must learn whether its command has taken effect, so
+/// the work is abandoned only for a killed one. If the mount cannot see the caller, `timeout` stands in for that.
+pub async fn until_signal(
+    tid: u32,
+    signal: &Signal,
+    timeout: Duration,
+    work: impl Future<Output = Result<(), Errno>>,
+) -> Result<(), Errno> {
+    let mut work = pin!(work);
     tokio::select! {
-        outcome = work => outcome,
-        () = abandoned => Err(Errno::EINTR),
+        outcome = &mut work => outcome,
+        () = signal.wait() => match tid {
+            0 => bounded(tid, Instant::now() + timeout, work).await,
+            _ => unless_killed(tid, work).await,
+        },
     }
 }
 

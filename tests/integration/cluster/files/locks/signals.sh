@@ -18,9 +18,15 @@ signal.signal(signal.SIGALRM, lambda *_: None)
 signal.setitimer(signal.ITIMER_REAL, 0.3, 0.3)
 assert libc.flock(waiter, fcntl.LOCK_EX) == -1 and ctypes.get_errno() == errno.EINTR
 
-# Other calls outlast signals.
-os.kill(int(sys.argv[1]), signal.SIGSTOP)
-subprocess.Popen(["sh", "-c", 'sleep 3; kill -CONT "$0"', sys.argv[1]])
+def stall():
+    os.kill(int(sys.argv[1]), signal.SIGSTOP)
+    subprocess.Popen(["sh", "-c", 'sleep 3; kill -CONT "$0"', sys.argv[1]])
+
+# Other calls outlast signals, and so does a request that nobody blocks.
+stall()
 assert libc.mkdir(b"blind/made", 0o755) == 0
+free = os.open("blind/free", os.O_RDWR | os.O_CREAT)
+stall()
+assert libc.flock(free, fcntl.LOCK_EX) == 0
 signal.setitimer(signal.ITIMER_REAL, 0)
 END
