@@ -69,10 +69,12 @@ impl Update {
     pub fn run(&self) -> ExitResult<u32> {
         let began = Instant::now();
         let mut tries = 0_u32;
+        let mut may_have_edited = false;
         loop {
             let try_began = Instant::now();
             tries = tries.saturating_add(1);
-            let (exit, why) = match self.prepare().and_then(|swap| self.swap_without_signals(swap)) {
+            let (exit, why) = match self.prepare(&mut may_have_edited).and_then(|swap| self.swap_without_signals(swap))
+            {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
                     (Exit::VersionMismatch, format!("others have changed it during each of {tries} tries"))
@@ -94,7 +96,7 @@ impl Update {
         }
     }
 
-    fn prepare(&self) -> Result<Swap, Miss> {
+    fn prepare(&self, may_have_edited: &mut bool) -> Result<Swap, Miss> {
         let file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
@@ -116,7 +118,7 @@ impl Update {
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
-        let new = self.filter(&old)?;
+        let new = self.filter(&old, may_have_edited)?;
         if self.renames {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
@@ -140,7 +142,7 @@ impl Update {
                 opened => File::from(opened?),
             };
         check_on_keelfs(&file, &self.path)?;
-        let new = self.filter(b"")?;
+        let new = self.filter(b"", &mut false)?;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
@@ -148,20 +150,25 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
-    fn filter(&self, old: &[u8]) -> Result<Vec<u8>, Miss> {
+    /// `may_have_edited` passes from one try to the next.
+    fn filter(&self, old: &[u8], may_have_edited: &mut bool) -> Result<Vec<u8>, Miss> {
         let Filtered { output, has_read, other_bytes } = filter::run(&self.command, old, self.bytes_max())?;
         let is_silent = !has_read && output.is_empty();
         if is_silent && !old.is_empty() {
             return Err(Miss::NoFilter("has neither read nor printed anything, which would empty the file"));
         }
-        let is_named = self.is_named_by_command();
-        if (is_silent || is_named) && self.seems_edited(old, other_bytes) {
+        // A formatter such as `rustfmt -v FILE` writes in one try, and finds nothing to do in the next one. A filter that
+        // only meets a rival has its pipes and messages in each try.
+        let is_formatter = *may_have_edited && other_bytes < old.len() as u64 / 2;
+        let is_named = !has_read && self.is_named_by_command();
+        *may_have_edited = (is_silent || is_named) && self.seems_edited(old, other_bytes);
+        if is_formatter || (is_silent && *may_have_edited) {
             return Err(Miss::NoFilter("seems to write to the file"));
         }
         let file = shell_word(&self.path);
         if output.is_empty() && !old.is_empty() {
             warn(&format!("the command has printed nothing, so {file} becomes empty"));
-        } else if is_named && !has_read {
+        } else if is_named {
             warn(&format!(
                 "the command's output replaces {file}; a filter reads standard input, and needs no file name"
             ));
@@ -176,10 +183,10 @@ impl Update {
         })
     }
 
-    /// Tells `rustfmt -v FILE` from `jq . FILE` beside a rival: only the former has written a content elsewhere.
+    /// Whether the file has a new content, and the command has written enough for that.
     fn seems_edited(&self, old: &[u8], other_bytes: u64) -> bool {
         let read = || filter::read_content(open(&self.path, File::options().read(true))?, self.bytes_max());
-        other_bytes > 0 && read().is_ok_and(|now| now != old && other_bytes >= now.len().min(old.len()) as u64)
+        other_bytes > 0 && read().is_ok_and(|now| now != old && other_bytes >= now.len() as u64)
     }
 
     fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {

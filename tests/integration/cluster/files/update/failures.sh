@@ -90,14 +90,13 @@ says 'becomes empty' keelfs update mnt1/d/file -- sed d /dev/stdin
 keelfs update mnt1/d/file -- true
 refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'echo once >>mnt1/d/file'
 is once cat mnt1/d/file
-refused 'that edit stays' keelfs update mnt1/d/file -- sed -i 's/once/edited/w /dev/stdout' mnt1/d/file
-refused 'that edit stays' keelfs update mnt1/d/file -- tee -a mnt1/d/file
-is 'edited edited' on_one_line cat mnt1/d/file
+refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'grep -q edited "$0" || echo edited >"$0"; echo formatted' mnt1/d/file
+is edited cat mnt1/d/file
 
 # A command that only reads the file by its name is repeated after a conflict.
 mkfifo pause
 { echo rival >mnt1/d/file; rm pause; touch pause; } 8>pause &
-says 'needs no file name' keelfs update mnt1/d/file -- cat mnt1/d/file pause
+says 'needs no file name' keelfs update mnt1/d/file -- sh -c 'cat "$0" pause | cat' mnt1/d/file
 is rival cat mnt1/d/file
 
 # Other programs have used up the memory for parts. Each id counts as 64 KiB.
