@@ -14,6 +14,9 @@ const HEARING_TIME: Duration = Duration::from_millis(100);
 pub struct Holders {
     /// By node, and by the run of its process: a restarted node has forgotten which answers its clients keep.
     holders: BTreeMap<(NodeId, u64), Holder>,
+    /// The nodes whose lease has ended while entries waited for them, and what they must hear before the next one.
+    /// Otherwise a node that cannot keep up would delay changes for one lease after another.
+    behind: BTreeMap<NodeId, u64>,
 }
 
 struct Holder {
@@ -28,7 +31,12 @@ impl Holders {
     /// for it. Returns its end. A new holder answers nothing before it has applied all entries up to `last`, so it need
     /// not hear them.
     pub fn renew(&mut self, holder: (NodeId, u64), heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
-        self.holders.retain(|_, holder| holder.until > now);
+        let ended = self.holders.extract_if(.., |_, holder| holder.until <= now);
+        self.behind.extend(ended.filter(|(_, holder)| holder.late_since.is_some()).map(|((node, _), _)| (node, last)));
+        if self.behind.remove(&holder.0).is_some_and(|needed| heard < needed) && !self.holders.contains_key(&holder) {
+            self.behind.insert(holder.0, last);
+            return now;
+        }
         let holder = self.holders.entry(holder).or_insert(Holder { heard: last, until, late_since: None });
         holder.heard = holder.heard.max(heard);
         if holder.late_since.is_none_or(|since| now < since + HEARING_TIME) {
@@ -69,5 +77,21 @@ impl Holders {
     pub fn ends(&self, now: Instant) -> Option<(Instant, Instant)> {
         let ends = || self.holders.values().map(|holder| holder.until).filter(|until| *until > now);
         Some((ends().min()?, ends().max()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_was_late_gets_no_lease_until_it_has_caught_up() {
+        let (mut holders, start) = (Holders::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        holders.renew((2, 0), 5, 5, at(1), at(0));
+        assert_eq!(holders.heard_by_all(6, at(0)), 5);
+        assert_eq!(holders.renew((2, 0), 5, 7, at(2), at(1)), at(1));
+        assert_eq!(holders.heard_by_all(8, at(1)), 8);
+        assert_eq!(holders.renew((2, 0), 7, 8, at(2), at(1)), at(2));
     }
 }

@@ -16,12 +16,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The most requests in flight, whatever their size.
-const LARGE_REQUESTS_MAX: usize = 6;
-/// Small ones go on while the follower's disk syncs: no change is visible before each node with readers has heard of it.
-/// A connection serves 1,024 requests at once.
-const SMALL_REQUESTS_MAX: usize = 1000;
-const SMALL_REQUESTS_BYTES_MAX: usize = 4 << 20;
+/// Requests go on while the follower's disk syncs: no change is visible before each node with readers has heard of it.
+/// A connection serves 1,024 requests at once, and has at most 32 MiB in flight.
+const REQUESTS_MAX: usize = 1000;
+const BYTES_MAX: usize = 20 << 20;
 /// How long a commit index waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long entries are gathered at most, so that a distant follower still has several requests in flight.
@@ -38,12 +36,6 @@ pub type Appending = Rpc<AppendResult>;
 struct Unanswered {
     requests: usize,
     bytes: usize,
-}
-
-impl Unanswered {
-    fn has_room(&self) -> bool {
-        self.requests < LARGE_REQUESTS_MAX || self.bytes < SMALL_REQUESTS_BYTES_MAX
-    }
 }
 
 pub fn bytes_of(request: &AppendRequest) -> usize {
@@ -68,7 +60,7 @@ fn paced(
                 let _ = timeout(GATHER_TIME, unanswered.wait_for(|all| all.requests == 0)).await;
             }
         }
-        unanswered.wait_for(Unanswered::has_room).await.ok()?;
+        unanswered.wait_for(|all| all.bytes < BYTES_MAX).await.ok()?;
         let request = input.next().await?;
         let sent = request.entries.last().map(|entry| (entry.log_id.index, bytes_of(&request)));
         Some((request, (input, appended, unanswered, sent)))
@@ -94,7 +86,7 @@ where
         sent.send_modify(|all| *all = Unanswered { requests: all.requests + 1, bytes: all.bytes + bytes });
         send(request).map(move |started| (started, bytes))
     });
-    let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(SMALL_REQUESTS_MAX);
+    let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(REQUESTS_MAX);
     until_failure(answers.map_ok(move |(result, bytes)| {
         unanswered.send_modify(|all| *all = Unanswered { requests: all.requests - 1, bytes: all.bytes - bytes });
         result
@@ -147,8 +139,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_follower_gets_many_small_requests_or_few_large_ones() {
-        let large = request(0, (SMALL_REQUESTS_BYTES_MAX / bytes_of(&request(0, 1))) as u64);
-        for (request, count) in [(request(0, 1), 1000), (large, 6)] {
+        let large = request(0, ((4_usize << 20).div_ceil(bytes_of(&request(0, 1)))) as u64);
+        for (request, count) in [(request(0, 1), 1000), (large, 5)] {
             let (mut answers, sent) = start(vec![request; count + 1], &watch::Sender::new(0));
             assert!(timeout(Duration::from_secs(60), answers.next()).await.is_err());
             assert_eq!(sent.len(), count);
