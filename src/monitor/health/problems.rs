@@ -210,7 +210,7 @@ fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Opti
         return problem(Severity::Warning, why.clone(), advice);
     }
     if roster.nodes.get(&report.id).is_some_and(|entry| entry.voter && entry.answers == Some(false)) {
-        let advice = "if this lasts, run `keelfs doctor` on the machine of the leader".into();
+        let advice = "if this lasts, check its disk, and run `keelfs doctor` on the machine of the leader".into();
         return problem(Severity::Warning, "it runs, but the leader does not reach it".into(), advice);
     }
     if let Some(problem) = of_witness(report) {

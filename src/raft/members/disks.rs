@@ -42,7 +42,7 @@ use tokio::sync::Notify;
 /// About how many bytes a record of the log needs in addition to its command and body.
 pub const RECORD_BYTES: usize = 168;
 /// A disk that needs longer for an append is not merely slow.
-const HUNG_TIME: Duration = Duration::from_secs(8);
+pub const HUNG_TIME: Duration = Duration::from_secs(8);
 /// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The space that only votes may use.
@@ -189,8 +189,9 @@ impl Disks {
         self.appending.lock().pop_front();
     }
 
-    pub fn is_hung(&self) -> bool {
-        self.appending.lock().front().is_some_and(|began| began.elapsed() > HUNG_TIME)
+    /// How long the oldest append has waited for the disk.
+    pub fn append_age(&self) -> Duration {
+        self.appending.lock().front().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// This node had no space for entries or a snapshot of the leader.

@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod formats;
 pub mod gauges;
+pub mod hung_disk;
 pub mod membership;
 pub(super) mod proposals;
 pub mod rewriter;

@@ -139,6 +139,7 @@ pub const ALL: &[Nemesis] = &[
     plain("full-followers", "18", full::followers),
     wanting(&["large"], Nemesis { errors: &["ENOSPC"], ..plain("full-majority", "19", full::majority) }),
     plain("slow-disk", "20", storage::slow_disk),
+    plain("hung-disk", "20", storage::hung_disk),
     Nemesis { needs: Needs::MemberVerbs, ..plain("add", "26", members::add) },
     Nemesis { needs: Needs::MemberVerbs, ..plain("replace", "26", members::replace) },
     Nemesis { needs: Needs::MemberVerbs, ..plain("remove-leader", "26", members::remove_leader) },

@@ -89,6 +89,18 @@ pub fn slow_disk(context: &mut Context) -> Episode {
     Ok(true)
 }
 
+/// The leader's disk stops until another node leads.
+pub fn hung_disk(context: &mut Context) -> Episode {
+    let (leader, _) = context.cluster.wait_for_leader()?;
+    let disk = &context.cluster.node(leader).disk;
+    disk.freeze()?;
+    let replaced = context.cluster.wait_for_leader_but(Some(leader));
+    std::thread::sleep(SLOW_TIME);
+    disk.thaw()?;
+    replaced?;
+    context.cluster.wait_until_healthy().map(|()| true)
+}
+
 /// Slow down a node's disk. There may be at most one change of leader.
 fn slow(context: &mut Context, node: u64, what: &str) -> Result<(), String> {
     let (_, term) = context.cluster.wait_for_leader()?;
