@@ -86,6 +86,8 @@ pub struct Disks {
     shortage: Notify,
     /// When each append began that is not durable yet.
     appending: Mutex<VecDeque<Instant>>,
+    /// Until then, the election of this node's last vote may still wait for disks.
+    election_end: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -105,6 +107,7 @@ impl Disks {
         let (measured, known) = (Mutex::default(), Mutex::default());
         Disks {
             appending: Mutex::default(),
+            election_end: Mutex::default(),
             own,
             log,
             measured,
@@ -178,6 +181,16 @@ impl Disks {
             self.note_shortage();
         }
         fits.then_some(accepted)
+    }
+
+    /// An election takes three syncs in a row. If that is longer than an election timeout, each campaign would end the
+    /// one before it.
+    pub fn note_vote(&self, sync_time: Duration) {
+        *self.election_end.lock() = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
+    }
+
+    pub fn may_delay_election(&self) -> bool {
+        self.election_end.lock().is_some_and(|end| Instant::now() < end)
     }
 
     pub fn begin_append(&self) {

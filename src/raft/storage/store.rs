@@ -32,6 +32,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The most entries in one AppendEntries request.
 const APPEND_ENTRIES_MAX: u64 = 1024;
@@ -215,7 +216,10 @@ impl RaftLogStorage<Types> for Store {
             self.parts.leases.trust.wait_for_own_vote().await;
         }
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
-        durable(|done| self.parts.log.save_vote(bytes, done)).await
+        let began = Instant::now();
+        durable(|done| self.parts.log.save_vote(bytes, done)).await?;
+        self.parts.disks.note_vote(began.elapsed());
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -204,12 +204,16 @@ impl RaftNetworkV2<Types> for Connection {
         })
     }
 
-    async fn vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
-        self.ask_for_vote(messages::VOTE, request, option).await
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+        // The voter syncs first. openraft counts a late response, as long as the campaign lasts.
+        self.ask_for_vote(messages::VOTE, request, APPEND_TIME).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
-        self.ask_for_vote(messages::PRE_VOTE, request, option).await
+        if self.parts.disks.may_delay_election() {
+            return Err(unreachable("the last election may still wait for slow disks"));
+        }
+        self.ask_for_vote(messages::PRE_VOTE, request, option.hard_ttl()).await
     }
 
     async fn transfer_leader(
@@ -250,7 +254,7 @@ impl RaftNetworkV2<Types> for Connection {
 }
 
 impl Connection {
-    async fn ask_for_vote(&self, kind: u8, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
+    async fn ask_for_vote(&self, kind: u8, request: VoteRequest<Types>, time: Duration) -> Rpc<VoteResponse<Types>> {
         if !self.parts.leases.trust.may_vote() {
             return Err(unreachable("this node may not campaign yet: another leader may be trusted"));
         }
@@ -259,7 +263,7 @@ impl Connection {
             last: request.last_log_id.map(entry_id),
             transfer: request.leadership_transfer_from.is_some(),
         };
-        let answer: messages::VoteAnswer = self.ask(Purpose::Control, kind, &request, option.hard_ttl()).await?;
+        let answer: messages::VoteAnswer = self.ask(Purpose::Control, kind, &request, time).await?;
         let (vote, last_log_id) = (answer.vote.into(), answer.last.map(log_id));
         Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id })
     }
