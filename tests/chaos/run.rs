@@ -464,7 +464,8 @@ fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Re
             report.notes.push(format!(
                 "all logs begin at entry {first} or later: {some} of {all} calls were checked against one"
             ));
-            if some < JUDGED_BY_LOG_MIN {
+            // A mixed run forces purges. The workloads have checked its calls.
+            if some < JUDGED_BY_LOG_MIN && cluster.setup.mixed.is_none() {
                 report.void.push(format!("only {some} calls could be checked against the log"));
             }
         }
