@@ -2,6 +2,7 @@
 
 use super::base::errors::Endings;
 use super::base::published::Published;
+use super::base::syncs::Syncs;
 use super::base::types::Reports;
 use super::base::views::Views;
 use super::leases::Leases;
@@ -33,6 +34,7 @@ pub struct Parts {
     pub published: Arc<Published>,
     pub leases: Leases,
     pub disks: Arc<Disks>,
+    pub syncs: Arc<Syncs>,
     pub catching_up: CatchingUp,
     pub downtime: Downtime,
     pub views: Views,

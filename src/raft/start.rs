@@ -93,6 +93,7 @@ impl Replica {
         let parts = Arc::new(Parts {
             own: node,
             disks: Arc::new(Disks::new(node, log.clone())),
+            syncs: Arc::default(),
             catching_up: Default::default(),
             downtime: Downtime::new(log.clone(), published.clone()),
             log,

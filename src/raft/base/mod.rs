@@ -10,5 +10,6 @@ pub mod pauses;
 pub mod payload;
 pub mod published;
 pub mod settings;
+pub mod syncs;
 pub mod types;
 pub mod views;

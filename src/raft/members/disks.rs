@@ -33,7 +33,7 @@ use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
 use keelfs_log::{FreeSpace, Log};
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -41,8 +41,6 @@ use tokio::sync::Notify;
 
 /// About how many bytes a record of the log needs in addition to its command and body.
 pub const RECORD_BYTES: usize = 168;
-/// A disk that needs longer for an append is not merely slow.
-pub const HUNG_TIME: Duration = Duration::from_secs(8);
 /// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The space that only votes may use.
@@ -84,10 +82,6 @@ pub struct Disks {
     accepted: AtomicU64,
     known: Mutex<KnownSpace>,
     shortage: Notify,
-    /// When each append began that is not durable yet.
-    appending: Mutex<VecDeque<Instant>>,
-    /// Until then, the election of this node's last vote may still wait for disks.
-    election_end: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -105,16 +99,7 @@ struct KnownSpace {
 impl Disks {
     pub fn new(own: NodeId, log: Log) -> Disks {
         let (measured, known) = (Mutex::default(), Mutex::default());
-        Disks {
-            appending: Mutex::default(),
-            election_end: Mutex::default(),
-            own,
-            log,
-            measured,
-            accepted: AtomicU64::new(0),
-            known,
-            shortage: Notify::new(),
-        }
+        Disks { own, log, measured, accepted: AtomicU64::new(0), known, shortage: Notify::new() }
     }
 
     /// The space on this node's disk.
@@ -181,30 +166,6 @@ impl Disks {
             self.note_shortage();
         }
         fits.then_some(accepted)
-    }
-
-    /// An election takes three syncs in a row. If that is longer than an election timeout, each campaign would end the
-    /// one before it.
-    pub fn note_vote(&self, sync_time: Duration) {
-        *self.election_end.lock() = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
-    }
-
-    pub fn may_delay_election(&self) -> bool {
-        self.election_end.lock().is_some_and(|end| Instant::now() < end)
-    }
-
-    pub fn begin_append(&self) {
-        self.appending.lock().push_back(Instant::now());
-    }
-
-    /// Appends end in the order in which they began.
-    pub fn end_append(&self) {
-        self.appending.lock().pop_front();
-    }
-
-    /// How long the oldest append has waited for the disk.
-    pub fn append_age(&self) -> Duration {
-        self.appending.lock().front().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// This node had no space for entries or a snapshot of the leader.

@@ -3,9 +3,10 @@
 use super::Replica;
 use crate::base::blocking::blocking;
 use crate::base::errors::{STOPPING, unless_stopped};
+use crate::base::syncs::HUNG_TIME;
 use crate::base::types::{Vote, entry_id, log_id};
 use crate::members::admission::NOT_ADMITTED;
-use crate::members::disks::{HUNG_TIME, RECORD_BYTES};
+use crate::members::disks::RECORD_BYTES;
 use crate::parts::Parts;
 use crate::peers::messages::{self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended};
 use crate::repair::{bodies, dead_bodies};
@@ -144,7 +145,7 @@ impl Replica {
             return async move {
                 let result = timeout(HEARTBEAT_WAIT, raft.append_entries(request)).await??;
                 // The leader would otherwise report this node as healthy, and count it for a majority.
-                ensure!(disks.append_age() < HUNG_TIME, "this node's disk does not respond");
+                ensure!(parts.syncs.stalled_time() < HUNG_TIME, "this node's disk does not respond");
                 Ok(appended(result.into(), disks.report()))
             }
             .boxed();

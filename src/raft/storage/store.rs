@@ -218,7 +218,7 @@ impl RaftLogStorage<Types> for Store {
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
         let began = Instant::now();
         durable(|done| self.parts.log.save_vote(bytes, done)).await?;
-        self.parts.disks.note_vote(began.elapsed());
+        self.parts.syncs.note_vote(began.elapsed());
         Ok(())
     }
 
@@ -240,10 +240,10 @@ impl RaftLogStorage<Types> for Store {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let stored = entries.iter().map(payload::to_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)?;
-        let disks = self.parts.disks.clone();
-        disks.begin_append();
+        let (syncs, bytes) = (self.parts.syncs.clone(), entries.iter().map(weight).sum());
+        syncs.begin_append(bytes);
         let done = Box::new(move |result: Result<(), Arc<StorageError>>| {
-            disks.end_append();
+            syncs.end_append(bytes);
             callback.io_completed(result.map_err(io_error));
         });
         self.parts.leases.receive(&entries);

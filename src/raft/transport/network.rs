@@ -210,7 +210,7 @@ impl RaftNetworkV2<Types> for Connection {
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
-        if self.parts.disks.may_delay_election() {
+        if self.parts.syncs.may_delay_election() {
             return Err(unreachable("the last election may still wait for slow disks"));
         }
         self.ask_for_vote(messages::PRE_VOTE, request, option.hard_ttl()).await
