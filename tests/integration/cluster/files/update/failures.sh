@@ -1,3 +1,4 @@
+# shellcheck disable=SC2016,SC2094 # the commands expand their own arguments, and a FIFO is replaced while it is open
 # needs: root mounts python3
 mkdir mnt1/d
 echo old >mnt1/d/file
