@@ -75,6 +75,7 @@ fn parts_alone(log: &Log) -> Arc<Parts> {
     let published = Arc::new(Published::new(State::new()));
     let trust = Trust::new(Duration::ZERO, None, reports.clone());
     Arc::new(Parts {
+        syncs: Arc::default(),
         retention: crate::members::retention::Retention::new(1),
         appended: tokio::sync::watch::Sender::new(0),
         own: 1,
