@@ -10,7 +10,7 @@ use crate::state::inode::InodeKind;
 use crate::state::records::Dentry;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply};
+use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply, UNCHANGED_FORMAT};
 
 impl State {
     /// `quota`: as in [`RestoreStep::Exchange`](crate::RestoreStep::Exchange).
@@ -136,7 +136,9 @@ impl State {
             if !self.is_in_one_folder(directory) {
                 self.keep(directory);
             }
-            if before.is_folder(directory) && !self.is_folder(directory) {
+            // The files below have the deadlines that were saved, which may be those of a folder further up.
+            let is_in_folder = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
+            if before.is_folder(directory) && !self.is_folder(directory) && !is_in_folder {
                 self.keep_below(entry, directory);
             }
         }
