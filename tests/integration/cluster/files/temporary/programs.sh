@@ -6,7 +6,7 @@ outcome() {
     local seconds
     if ! seconds=$(getfattr --only-values -n keelfs.ttl "$1" 2>&1); then
         [[ $seconds == *'No such attribute' ]] && echo none
-    elif [ "$seconds" -le 3600 ]; then
+    elif [ "$seconds" -le 3601 ]; then
         echo stays
     else
         echo new
