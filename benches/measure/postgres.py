@@ -36,17 +36,18 @@ def server(data: Path) -> Iterator[None]:
 
 @functools.cache
 def original() -> Path:
-    """The data directory is created once, in memory. Copying it to a place is much faster than creating it there."""
+    """The empty data directory is created once, in memory. Copying it is much faster than creating it at a place."""
     data = RUNTIME / "postgres"
     run(*AS_NOBODY, program("initdb"), "--auth=trust", "--username=postgres", data)
-    with server(data):
-        fill("postgres", SCALE)
     return data
 
 
 def data_in(site: Path) -> Path:
     if not (site / "postgres").exists():
         shell(f"cp -a --sparse=never {original()} postgres; sync postgres", site)
+        # PostgreSQL itself writes and reads the tables, so the caches are those of a running database.
+        with server(site / "postgres"):
+            fill("postgres", SCALE)
     return site / "postgres"
 
 
