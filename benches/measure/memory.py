@@ -2,6 +2,7 @@
 
 import io
 import os
+import signal
 import tarfile
 import time
 from pathlib import Path
@@ -28,7 +29,8 @@ def measure(options: Options) -> None:
     columns = {place.program: place.title for place in reversed(places)}
     for _ in range(options.runs):
         for place in places:
-            table.add("pause of a writer when the leader is killed, s", place.title, pause_s(place))
+            for fault, number in ("is killed", signal.SIGKILL), ("falls silent", signal.SIGSTOP):
+                table.add(f"pause of a writer when the leader {fault}, s", place.title, pause_s(place, number))
         for program, title in columns.items():
             row = f"memory of a node for each of {FILES:,} files of {FILE_BYTES} bytes, bytes"
             table.add(row, title, bytes_per_file(program, archive))
@@ -61,15 +63,15 @@ def anonymous_bytes(process: Server) -> int:
     return field_bytes(f"/proc/{process.pid}/status", "RssAnon")
 
 
-def pause_s(place: Keelfs) -> float:
-    """The longest synced append after the kill."""
+def pause_s(place: Keelfs, fault: signal.Signals) -> float:
+    """The longest synced append after the leader has got this signal."""
     cluster = Cluster(place.program)
     point = cluster.mount(place.writes_behind)
     leader = cluster.processes[cluster.with_role("leader")]
     with open(point / "log", "ab", buffering=0) as log:
         for _ in range(APPENDS):
             append_s(log)
-        leader.kill()
+        leader.send_signal(fault)
         pause = max(append_s(log) for _ in range(APPENDS))
     cluster.destroy()
     return pause
