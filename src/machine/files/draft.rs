@@ -33,7 +33,7 @@ pub struct Draft {
 }
 
 /// Of the attribute `info`.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Info {
     version: u64,
@@ -53,7 +53,7 @@ impl Draft {
         let file = write_beside(&target, old, content)?;
         // This also sends the queue of write-behind. The rename fails if the old file changes in any way after that.
         set(&file, "keelfs.replace-if", &version.to_string())?;
-        let info: Info = serde_json::from_slice(&attribute(old, "keelfs.info")?)?;
+        let info = info_of(old)?;
         let metadata = old.metadata()?;
         if info.version != version || metadata.nlink() == 0 {
             return Err(Errno::BUSY.into());
@@ -97,6 +97,22 @@ impl Drop for Draft {
             _ = std::fs::remove_file(name);
         }
     }
+}
+
+/// A scoped certificate may not read `info`. The other attributes suffice for a permanent file.
+fn info_of(file: &File) -> io::Result<Info> {
+    match attribute(file, "keelfs.info") {
+        Err(why) if why.kind() == ErrorKind::PermissionDenied => {}
+        text => return Ok(serde_json::from_slice(&text?)?),
+    }
+    for name in ["keelfs.expires", "keelfs.ephemeral"] {
+        match attribute(file, name) {
+            Err(why) if is_no_attribute(&why) => {}
+            Err(why) => return Err(why),
+            Ok(_) => return Err(must_stay("a scoped certificate cannot give its lifetime to a new file")),
+        }
+    }
+    Ok(Info { version: super::version(file)?, ..Info::default() })
 }
 
 /// The result is open only for reading, because nobody could run the new file while it is open for writing.

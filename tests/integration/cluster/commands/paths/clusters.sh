@@ -27,6 +27,11 @@ keelfs keys client cluster/keys/authority scope --path /site
 is first keelfs read mnt1/site/f --tls scope
 refused 'scoped to /site' keelfs read mnt1/private/f --tls scope
 KEELFS_TLS=scope refused 'scoped to /site' keelfs read mnt1/private/f
+mounted scoped "$NODE1" --tls scope
+echo old >scoped/d/config
+keelfs update scoped/d/config --rename --ttl 1h -- sed s/old/new/
+is new cat mnt1/site/d/config
+refused 'without --rename' keelfs update scoped/d/config --rename -- cat
 chmod 755 .
 cp "$(readlink -f bin/keelfs)" bin/for-users
 refused -tls setpriv --reuid 1000 --regid 1000 --clear-groups bin/for-users read mnt1/private/f
