@@ -1,5 +1,6 @@
-//! Disks that are damaged or full, and files that are worn.
+//! Disks that are damaged, full or slow, and files that are worn.
 
 mod ageing;
 mod damage;
 mod full;
+mod slow;
