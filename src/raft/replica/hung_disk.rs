@@ -5,6 +5,7 @@
 
 use super::proposals::PROPOSED_BYTES_MAX;
 use crate::base::syncs::HUNG_TIME;
+use crate::members::progress;
 use crate::parts::Parts;
 use crate::storage::machine::Raft;
 use std::convert::Infallible;
@@ -24,10 +25,17 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
         has_warned = is_behind;
         if is_behind
             && parts.reports.read(|report| report.state.is_leader())
+            && others_can_elect(&parts)
             && let Some(successor) = parts.successor(HUNG_TIME / 4, |_| true)
         {
             parts.leases.end_promises().await;
             let _ = raft.trigger().transfer_leader(successor).await;
         }
     }
+}
+
+/// This node cannot store a vote. If the successor needed that vote, reads would stop too.
+fn others_can_elect(parts: &Parts) -> bool {
+    let responding = parts.reports.read(|report| progress::responding(report, HUNG_TIME / 4));
+    parts.voters().have_majority(|node| node != parts.own && responding.contains(&node))
 }
