@@ -434,12 +434,15 @@ impl Client {
         let mut tries = 0;
         let mut failing_since = None;
         let mut redirect = None;
+        let mut lagging = None;
         let may_change_node = only.is_none() && repeat != Repeat::No;
         while Instant::now() < deadline {
             let target = only.cloned().or_else(|| redirect.take()).or_else(|| self.target());
             let target = target.ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
             let until = match (&target, repeat) {
+                // No other node has answered since. With more time, this node waits until it has caught up.
+                (Route::At(address), Repeat::Yes) if lagging == Some(*address) => deadline.min(begun + 2 * TRY_TIME),
                 (Route::At(_), Repeat::Yes) => deadline.min(begun + TRY_TIME),
                 _ => deadline,
             };
@@ -456,6 +459,9 @@ impl Client {
             };
             if C::IS_COMMAND && Lane::of(body) == Lane::Bulk && self.may_be_late(&tried, heard) {
                 tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;
+            }
+            if let (Route::At(address), Err(TryError::Unavailable(Unavailable::Lagging))) = (&target, &tried) {
+                lagging.get_or_insert(*address);
             }
             match tried {
                 Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
