@@ -88,6 +88,12 @@ impl LockTable {
         self.state.lock().entry(ino, requester).is_some_and(|entry| entry.granted.is_any())
     }
 
+    /// The same for an owner, through any handle.
+    pub fn is_held_by(&self, ino: Ino, owner: LockOwner) -> bool {
+        let is_own = |entry: &LockEntry| entry.requester.owner == owner && entry.granted.is_any();
+        self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(is_own))
+    }
+
     /// Whether a program on this mount holds a lock on the inode.
     pub fn is_locked(&self, ino: Ino) -> bool {
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(|entry| entry.granted.is_any()))

@@ -228,7 +228,13 @@ impl Call {
     ) -> Result<Outcome, Failure> {
         let wait = (request.ino, request.owner, request.range);
         let mut waiter = (!request.is_claimed).then(|| self.proxy().lock_waiter(session, wait));
+        // A repeated call queues last, so a program with a fast timer would never get a busy lock.
+        let earliest_cancel = Instant::now() + SIGNAL_INTERVAL;
         loop {
+            let interrupted = async {
+                signal.wait().await;
+                tokio::time::sleep_until(earliest_cancel.into()).await;
+            };
             let turn = async {
                 match &mut waiter {
                     Some(waiter) => waiter.turn().await,
@@ -237,7 +243,7 @@ impl Call {
             };
             tokio::select! {
                 biased;
-                () = signal.wait() => return self.cancel(request, session, cancels).await,
+                () = interrupted => return self.cancel(request, session, cancels).await,
                 () = turn => {}
             }
             match self.standing(request, session).await {
@@ -279,7 +285,7 @@ impl Call {
 
     async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
         self.mounted.locks.count_cancel();
-        match self.submit_briefly(request, request.cancel(), session).await? {
+        match self.submit_about_wait(request, request.cancel(), session).await? {
             Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(Outcome::Held),
             Reply::Locked { .. } => self.confirm(request, session, Outcome::Interrupted).await,
             _ => Ok(Outcome::Interrupted),
@@ -290,7 +296,7 @@ impl Call {
     /// owner, which held the range before, perhaps in another mode. So request the lock again without waiting. On a
     /// conflict this returns `otherwise`.
     async fn confirm(&self, request: LockRequest, session: SessionId, otherwise: Outcome) -> Result<Outcome, Failure> {
-        match self.submit_briefly(request, LockRequest { wait: false, ..request }.command(), session).await {
+        match self.submit_about_wait(request, LockRequest { wait: false, ..request }.command(), session).await {
             Ok(_) => Ok(Outcome::Held),
             Err(Failure::Refused(Refusal::LockConflict)) => Ok(otherwise),
             // The lock may be held nevertheless.
@@ -300,7 +306,7 @@ impl Call {
 
     /// Submit a command about a wait that the cluster already has. Even if the command fails, the lock may still be
     /// granted.
-    async fn submit_briefly(
+    async fn submit_about_wait(
         &self,
         request: LockRequest,
         command: Command,
@@ -309,7 +315,9 @@ impl Call {
         if request.is_claimed {
             return self.mounted.under_claim(session, &command);
         }
-        let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
+        // An unnoticed grant is released later. But it merges with other locks of its owner, who must then learn of it.
+        let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
+        let deadline = Instant::now() + if may_merge { ATTEMPT_TIME } else { SIGNAL_INTERVAL * 5 };
         let reply = self.proxy().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
         reply.map_err(|failure| {
             if matches!(failure, Failure::NoMajority | Failure::Borrowed | Failure::Backlog) {
