@@ -1,0 +1,29 @@
+//! Disks whose syncs take long.
+
+use crate::cluster::shell::script;
+use crate::common::Cluster;
+
+fn scene(text: &str) {
+    script(&Cluster::start(3, [1, 2]), &[include_str!("prelude.sh"), text].concat());
+}
+
+#[test]
+fn slow_disks_stop_neither_reads_nor_an_election() {
+    scene(include_str!("all.sh"));
+}
+
+#[test]
+fn a_reader_leaves_a_node_that_cannot_keep_up() {
+    scene(include_str!("lagging.sh"));
+}
+
+#[test]
+fn a_hung_leader_stays_if_the_others_cannot_elect_one() {
+    scene(include_str!("hung.sh"));
+}
+
+/// Holds [L5].
+#[test]
+fn an_interrupted_wait_leaves_no_lock() {
+    scene(include_str!("signal.sh"));
+}
