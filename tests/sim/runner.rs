@@ -112,7 +112,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::TruncatedDamage => &["durability: "],
         Bug::LockOutlastsSession => &["locks: both were held "],
         Bug::HistoryWithGap => &["events: "],
-        Bug::SnapshotDataFreed => &["snapshots: "],
+        Bug::SnapshotDataFreed => &["snapshots: ", "lacks the live body "],
         Bug::RewriteOvertakesWrite => &["bytes that no client wrote", "linearizability of register ", "stale read: "],
         Bug::ReadPassesWrite | Bug::WrittenBlockKept => &["database: "],
         Bug::HorizonAtMatchedIndex | Bug::HorizonSkipsSilentNode | Bug::InstallWithoutBodies => &["have no safe copy "],
