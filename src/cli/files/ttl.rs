@@ -42,8 +42,8 @@ async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) ->
             Some(format!("this is the expiry of the symbolic link {path}, not of its target; name that file"))
         }
         FileKind::Directory if is_to_expire => Some(format!(
-            "{path} expires only once it is empty, and its files keep their expiries; for new files, set its attribute \
-             keelfs.default-ttl, such as '1h unchanged'"
+            "{path} expires only once it is empty, and its files keep their expiries; for new files, set its ttl back to 0, \
+             and set its attribute keelfs.default-ttl, such as '1h unchanged'"
         )),
         FileKind::Directory => {
             let default = client.default_ttl(path).await.ok()??;
