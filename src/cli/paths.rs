@@ -3,7 +3,9 @@
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
 use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::mounted_path::local_target;
 use crate::proxy::Failure;
+use rustix::fs::{FileType, Statx};
 
 /// The tree that `--snapshot` chooses, for reading.
 pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client> {
@@ -50,14 +52,31 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> Exit
 
 /// A symbolic link that replaces the file to which it leads would destroy it.
 pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> ExitResult {
-    match tree.real_path(link).await {
-        Ok(real) if link != to && real == *to && inode(tree, to).await?.is_some() => {
-            Err(ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second")))
-        }
-        // Any other error means that the link leads to no file.
-        Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
-        _ => Ok(()),
+    let is_same = match tree.real_path(link).await {
+        Ok(real) => link != to && real == *to && inode(tree, to).await?.is_some(),
+        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.during("find", link).into()),
+        Err(_) => match absolute_target(tree, link).await {
+            Some(target) => inode(tree, to).await? == Some(Ino(target.stx_ino)),
+            None => false,
+        },
+    };
+    if is_same {
+        return Err(ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second")));
     }
+    Ok(())
+}
+
+pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> bool {
+    let is_directory = |target: Statx| FileType::from_raw_mode(target.stx_mode.into()).is_dir();
+    match tree.real_path(path).await {
+        Ok(real) => tree.metadata(real).await.is_ok_and(|found| found.is_dir()),
+        Err(_) => absolute_target(tree, path).await.is_some_and(is_directory),
+    }
+}
+
+/// The tree cannot follow an absolute link. But this machine can, often back into a mount.
+async fn absolute_target(tree: &Client, link: &TreePath) -> Option<Statx> {
+    local_target(&tree.way_out(link).await?)
 }
 
 /// The path with all its symbolic links followed.

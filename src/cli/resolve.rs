@@ -6,7 +6,7 @@ use crate::client::TreePath;
 use crate::fs::Ino;
 use crate::machine::console::{for_stderr, shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::mounted_path::MountedPath;
+use crate::machine::mounted_path::{Mount, MountedPath, local_target};
 use crate::machine::remote::Remote;
 use crate::text::plain;
 use std::io::ErrorKind;
@@ -59,7 +59,7 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
             ErrorKind::TimedOut | ErrorKind::NotConnected => {
                 Err(error(Exit::Unavailable, typed, &format!("{}; see `keelfs status`, or {OTHER_WAY}", plain(&why))))
             }
-            _ if !is_local && !typed.starts_with(".") => Ok(None),
+            _ if !is_local && (!typed.starts_with(".") || Mount::of_working_directory().is_none()) => Ok(None),
             ErrorKind::NotFound => Err(error(Exit::NotFound, typed, &plain(&why))),
             _ => Err(error(Exit::Failed, typed, &plain(&why))),
         },
@@ -90,13 +90,19 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
     Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
 }
 
-/// For subcommands that follow a final link. Above the top of its mount, a link leads elsewhere than in the tree.
+/// For subcommands that follow a final link. Outside its mount, a link leads elsewhere than in the tree.
 pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
-    if let GivenPath::Local(typed) = given
-        && let Some(top) = MountedPath::if_known(typed).and_then(|found| found.mount.top())
-        && let Ok(target) = remote.tree().await?.real_path(path).await
-        && !TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?.as_ref().starts_with(top)
-    {
+    let typed = match given {
+        GivenPath::Local(typed) => typed,
+        GivenPath::Either(from_root, typed) if from_root != path => typed,
+        _ => return Ok(()),
+    };
+    let Some(MountedPath { mount, .. }) = MountedPath::if_known(typed) else { return Ok(()) };
+    let Ok(target) = remote.tree().await?.real_path(path).await else { return Ok(()) };
+    let target = TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?;
+    let is_above = mount.top().is_some_and(|top| !target.as_ref().starts_with(top));
+    let is_covered = local_target(typed).is_some_and(|file| file.stx_mnt_id != u64::from(mount.entry.id));
+    if is_above || is_covered {
         return Err(error(Exit::Usage, typed, "it is a symbolic link that leaves its mount; name the target"));
     }
     Ok(())

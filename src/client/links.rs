@@ -8,9 +8,21 @@ use super::path::TreePath;
 use crate::fs::{FileKind, Refusal};
 use crate::proxy::{Failure, ask};
 use crate::text::printable;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
 /// As in Linux.
 const LINKS_MAX: usize = 40;
+
+enum Destination {
+    Inside(TreePath),
+    /// The target of an absolute link, and the names after it, the last one first.
+    Outside {
+        target: Vec<u8>,
+        left: Vec<Vec<u8>>,
+    },
+}
 
 impl Client {
     /// As [`Client::real_path`]. But a link at the end that leads to no file of the tree stands for itself.
@@ -43,9 +55,24 @@ impl Client {
 
     /// The same for a path that begins in this directory, and may contain `..`.
     pub(crate) async fn follow_from(&self, directory: TreePath, path: &[u8]) -> Result<TreePath> {
+        match self.follow(directory, path).await? {
+            Destination::Inside(real) => Ok(real),
+            Destination::Outside { target, .. } => {
+                Err(refused(&format!("out of the tree, to {}; make it relative", printable(&target))))
+            }
+        }
+    }
+
+    /// The local path with which this path goes on, if it meets an absolute link.
+    pub(crate) async fn way_out(&self, path: &TreePath) -> Option<PathBuf> {
+        let destination = self.follow(TreePath::root(), path.as_bytes()).await.ok()?;
+        let Destination::Outside { target, left } = destination else { return None };
+        Some([target].into_iter().chain(left.into_iter().rev()).map(OsString::from_vec).collect())
+    }
+
+    async fn follow(&self, directory: TreePath, path: &[u8]) -> Result<Destination> {
         let names = |path: &[u8]| path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect::<Vec<_>>();
         let (mut real, mut left, mut links) = (directory, names(path), 0..LINKS_MAX);
-        let refused = |why: &str| Error::new(ErrorKind::WrongKind, format!("a symbolic link leads {why}"));
         while let Some(name) = left.pop() {
             let next = match &name[..] {
                 b"" | b"." => continue,
@@ -61,7 +88,7 @@ impl Client {
             });
             match target.await {
                 Ok(Some(target)) if target.starts_with(b"/") => {
-                    return Err(refused(&format!("out of the tree, to {}; make it relative", printable(&target))));
+                    return Ok(Destination::Outside { target: target.into(), left });
                 }
                 Ok(Some(_)) if links.next().is_none() => return Err(refused("in a circle")),
                 Ok(Some(target)) => left.extend(names(&target)),
@@ -70,6 +97,10 @@ impl Client {
                 Err(failure) => return Err(of_view(failure)),
             }
         }
-        Ok(real)
+        Ok(Destination::Inside(real))
     }
+}
+
+fn refused(why: &str) -> Error {
+    Error::new(ErrorKind::WrongKind, format!("a symbolic link leads {why}"))
 }

@@ -8,7 +8,7 @@ use crate::fuse::Origin;
 use crate::fuse::table::MountInfo;
 use crate::limits::XATTR_VALUE_BYTES_MAX;
 use crate::machine::process::within;
-use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, fgetxattr, getxattr, statx};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags, fgetxattr, getxattr, statx};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -112,9 +112,18 @@ fn last_directory(local: &Path) -> io::Result<(File, PathBuf)> {
     Err(ErrorKind::NotFound.into())
 }
 
-/// The reverse: where a mount of this machine has a path of the tree. `None` also if several clusters are mounted.
+/// The file to which a path leads on this machine, through all links.
+pub fn local_target(local: &Path) -> Option<Statx> {
+    let local = local.to_owned();
+    let wanted = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::MNT_ID;
+    within(HINT_TIME, move || statx(CWD, local, AtFlags::empty(), wanted).ok())?
+}
+
+/// The reverse of [`MountedPath`]: where a mount of this machine has a path of the tree. `None` also if several
+/// clusters may be mounted.
 pub fn local_path(path: &TreePath) -> Option<PathBuf> {
-    let mounts: Vec<_> = our_mounts().map(|entry| Mount { origin: origin_at(entry.path.clone()), entry }).collect();
+    let with_origin = |entry: MountInfo| Some(Mount { origin: Some(origin_at(entry.path.clone())?), entry });
+    let mounts: Vec<_> = our_mounts().map(with_origin).collect::<Option<_>>()?;
     let cluster = |mount: &Mount| mount.origin.as_ref().map(|origin| origin.cluster);
     if mounts.iter().any(|mount| cluster(mount) != cluster(&mounts[0])) {
         return None;

@@ -23,7 +23,13 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     }
     let given: Vec<_> = items.iter().cloned().flat_map(TxnItem::paths).collect();
     let (remote, mut paths) = resolve::all(&args.remote, &given).await?;
-    let items: Vec<_> = items.into_iter().map(|item| item.map(|_| paths.remove(0))).collect();
+    let items: Vec<_> = items.into_iter().map(|item| item.map(|given| (given, paths.remove(0)))).collect();
+    for item in &items {
+        if let TxnItem::Read((given, path), _) = item {
+            Box::pin(resolve::check_link(&remote, given, path)).await?;
+        }
+    }
+    let items: Vec<_> = items.into_iter().map(|item| item.map(|(_, path)| path)).collect();
     let (mut transaction, mut targets, mut reads) = (Transaction::new(), Vec::new(), Vec::new());
     let mut bytes_left = TRANSACTION_BYTES_MAX;
     for item in items.clone() {

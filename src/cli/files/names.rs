@@ -72,9 +72,7 @@ pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
 /// As mv(1): into the target, if that is a directory. Returns the new path.
 async fn rename(client: &Client, from: &TreePath, named: &TreePath) -> ExitResult<TreePath> {
     paths::check_source(client, from).await?;
-    let leads_to_directory = async |path| {
-        async { client.metadata(client.real_path(path).await?).await }.await.is_ok_and(|found| found.is_dir())
-    };
+    let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
         (Ok(_), Some(_)) if leads_to_directory(named).await && !leads_to_directory(from).await => {

@@ -55,6 +55,17 @@ is first keelfs cat mnt1/site/up
 keelfs snapshot create s
 refused 'leaves its mount' keelfs cat part/up
 refused 'leaves its mount' keelfs snapshot restore s part/up --replace
+refused 'leaves its mount' keelfs txn --read part/up=copy
+mkdir mnt1/covered
+touch mnt1/covered/f
+ln -s covered/f mnt1/under
+refused 'leaves its mount' unshare --mount sh -c 'mount --bind mnt1/private mnt1/covered && keelfs cat mnt1/under'
+ln -s "$PWD/mnt1/private" mnt1/to-directory
+ln -s "$PWD/mnt1/private/f" mnt1/to-file
+refused 'link to a directory' keelfs mv mnt1/private/f mnt1/to-directory
+refused 'same file' keelfs mv mnt1/to-file mnt1/private/f
+ln -s to-directory/f mnt1/through
+refused 'same file' keelfs mv mnt1/through mnt1/private/f
 says 'new means /new' env -C mnt1/site keelfs txn --write new=/dev/null
 
 exec 8>mnt1/lock
