@@ -115,11 +115,17 @@ impl Call {
     async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
         let found = self.ask_for_change(ask::attributes(ino)).await?;
         // The kernel protects a running program only against an open for writing.
-        if self.handles().is_running(ino) {
+        if self.handles().is_running(ino) && !self.is_script(ino).await? {
             return Err(Errno::ETXTBSY);
         }
         let is_named_file = found.kind == FileKind::File && found.nlink > 0;
         if is_named_file && found.version > expected { Err(Errno::EBUSY) } else { Ok(()) }
+    }
+
+    /// The kernel executes a script only for a moment, to find its interpreter.
+    async fn is_script(&self, ino: Ino) -> Result<bool, Errno> {
+        let start = self.proxy().read(self.cluster_ino(ino), 0, 2, self.deadline).await;
+        Ok(start.map_err(|failure| of_failure(&failure, Kind::Change))? == "#!")
     }
 
     fn content_key(&self, ino: Ino, id: &[u8]) -> ContentKey {

@@ -70,3 +70,14 @@ refused 'Text file busy' set_attribute cas "$(attribute version mnt1/program)"$'
 keelfs update mnt1/program --rename -- head -c 9
 touch end
 wait $!
+
+# A script that is often started is no running program.
+echo '#!/bin/true' >mnt1/script
+chmod +x mnt1/script
+while [ -e end ]; do mnt1/script || true; done 2>/dev/null &
+pids+=($!)
+for _ in {1..20}; do
+    keelfs update mnt1/script -- cat
+done
+rm end
+wait $!
