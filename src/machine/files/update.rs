@@ -27,9 +27,11 @@ const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
+const REPORT_LINES_MAX: usize = 3;
+const REPORT_BYTES_MAX: usize = 1024;
 const FILTER_ADVICE: &str = "It must be a filter, which reads the content from standard input and prints the new content, \
-    such as `sed s/a/b/` or `cat`. If the command has edited the file itself, that edit stays; run such commands under \
-    `flock` instead";
+    such as `sed s/a/b/` or `sed d`, without the file's name. If the command has edited the file itself, that edit \
+    stays; run such commands under `flock` instead";
 
 pub struct Update {
     pub path: PathBuf,
@@ -77,7 +79,8 @@ impl Update {
             {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
-                    (Exit::VersionMismatch, format!("others have changed it during each of {tries} tries"))
+                    let who = if may_have_edited { "the command itself or others" } else { "others" };
+                    (Exit::VersionMismatch, format!("{who} have changed it during each of {tries} tries"))
                 }
                 Err(Miss::Crowded) => {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
@@ -161,9 +164,12 @@ impl Update {
         // only meets a rival has its pipes and messages in each try.
         let is_formatter = *may_have_edited && other_bytes < old.len() as u64 / 2;
         let is_named = !has_read && self.is_named_by_command();
-        *may_have_edited = (is_silent || is_named) && self.seems_edited(old, other_bytes);
+        *may_have_edited = !has_read && self.seems_edited(old, other_bytes);
         if is_formatter || (is_silent && *may_have_edited) {
             return Err(Miss::NoFilter("seems to write to the file"));
+        }
+        if is_named && self.is_report(old, &output) {
+            return Err(Miss::NoFilter("has printed only a message about the file"));
         }
         let file = shell_word(&self.path);
         if output.is_empty() && !old.is_empty() {
@@ -181,6 +187,20 @@ impl Update {
         words.any(|word| {
             word.file_name() == self.path.file_name() && word.canonicalize().ok() == self.path.canonicalize().ok()
         })
+    }
+
+    /// As `md5sum FILE` or `prettier --write FILE` print it: a few new lines with the file's name, which comes neither
+    /// from a short content nor from another argument.
+    fn is_report(&self, old: &[u8], output: &[u8]) -> bool {
+        let name: Vec<_> = words(self.path.file_name().unwrap_or_default().as_bytes()).collect();
+        let has_name = |text: &[u8]| words(text).collect::<Vec<_>>().windows(name.len()).any(|found| found == name);
+        let is_short = |text: &[u8]| text.len() <= REPORT_BYTES_MAX && lines(text).count() <= REPORT_LINES_MAX;
+        let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
+        if old.is_empty() || (is_short(old) && has_name(old)) {
+            return false;
+        }
+        let arguments_with_name = self.command.iter().filter(|word| has_name(word.as_bytes())).count();
+        is_short(output) && has_name(output) && lines(output).all(is_new) && arguments_with_name == 1
     }
 
     /// Whether the file has a new content, and the command has written enough for that.
@@ -271,6 +291,14 @@ impl Update {
     fn error(&self, exit: Exit, why: &str) -> ExitError {
         ExitError::new(exit, format!("cannot update {}: {why}", printable(self.path.as_os_str().as_bytes())))
     }
+}
+
+fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| b" \t\n/:,'\"`()=".contains(byte))
+}
+
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty())
 }
 
 fn refused(why: &str) -> Miss {

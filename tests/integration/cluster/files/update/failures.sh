@@ -25,6 +25,7 @@ for file in mnt1/d/file mnt1/d/new; do
 done
 fails 1 'must be a filter' mnt1/d/file --ttl 1h -- true
 fails 1 'must be a filter' mnt1/d/file --rename -- true
+fails 1 'only a message' mnt1/d/file -- md5sum mnt1/d/file
 fails 4 'add --create' mnt1/d/new -- cat
 fails 4 'its directory does not exist' mnt1/d/missing/new --create -- cat
 fails 1 'not a regular file' mnt1/d -- cat
@@ -93,6 +94,8 @@ refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'echo once >>mnt1/d
 is once cat mnt1/d/file
 refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'grep -q edited "$0" || echo edited >"$0"; echo formatted' mnt1/d/file
 is edited cat mnt1/d/file
+refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'cd mnt1/d; grep -q again file || echo again >file; echo done'
+is again cat mnt1/d/file
 
 # A command that only reads the file by its name is repeated after a conflict.
 mkfifo pause
@@ -104,3 +107,8 @@ is rival cat mnt1/d/file
 crowd='import os; [os.setxattr("mnt1/d/file", "keelfs.stage", b"%d 0\n" % id) for id in range(4000)]; print("x" * 60_000_000)'
 exits_with 1 keelfs update mnt1/d/file --timeout 0 -- python3 -c "$crowd" 2>said
 has_said "the mount's memory"
+
+# A message about a file differs from a content that mentions the file.
+printf '%s\n' '# my list' 1 2 3 >'mnt1/my list'
+refused 'only a message' keelfs update 'mnt1/my list' -- md5sum 'mnt1/my list'
+keelfs update 'mnt1/my list' -- head -n 2 'mnt1/my list'
