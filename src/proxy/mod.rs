@@ -405,8 +405,7 @@ impl Proxy {
     /// states. Refused as `Unsupported` by nodes of earlier releases.
     pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
         let client = self.shared.client.clone();
-        let Answered { response, from: node, .. } =
-            client.ask_of(None, |wait_ms| KeepView { wait_ms }, deadline).await?;
+        let Answered { response, from: node, .. } = client.ask_tree(|wait_ms| KeepView { wait_ms }, deadline).await?;
         Ok(response.map(|at| View { client, node, at }))
     }
 

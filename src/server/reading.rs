@@ -14,7 +14,7 @@ use super::leader::LeaderPath;
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
-use keelfs_base::timing::{READ_INDEX_TIME, TRY_TIME};
+use keelfs_base::timing::READ_INDEX_TIME;
 use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Query, Refusal, SessionId, State};
 use keelfs_protocol::links::{Lane, To};
 use keelfs_protocol::{
@@ -28,8 +28,6 @@ use tokio::time::timeout_at;
 
 /// How long one node may take to send a piece that this disk has lost.
 const FETCH_TIME: Duration = Duration::from_secs(3);
-/// How long a read waits for committed entries that a follower lacks, if the client can ask another node.
-const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// The pieces of one read are read in batches, so many at the same time.
 const BATCHES_AT_ONCE: usize = 8;
 const BATCH_PIECES_MAX: usize = 4096;
@@ -79,28 +77,12 @@ impl Reader {
         }
     }
 
-    /// A follower with a slow disk can stay seconds behind, and would delay each read by that time. A client that has no
-    /// other node allows more than [`TRY_TIME`].
-    fn catch_up_deadline(&self, deadline: Instant) -> Instant {
-        let now = Instant::now();
-        let has_alternative = deadline <= now + TRY_TIME && !self.leader.is_here();
-        if has_alternative { deadline.min(now + CATCH_UP_TIME) } else { deadline }
-    }
-
-    /// Fails only if the leader responds, and this node does not catch up with it soon.
-    pub(crate) async fn check_lag(&self) -> Result<(), TryError> {
-        match self.state(Freshness::Linearizable, Instant::now() + CATCH_UP_TIME).await {
-            Err(lagging @ TryError::Unavailable(Unavailable::Lagging)) => Err(lagging),
-            _ => Ok(()),
-        }
-    }
-
     /// The published state, as fresh as requested.
     async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
         self.replica.going_on()?;
         if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
-            if !self.replica.wait_applied(index, self.catch_up_deadline(deadline)).await {
+            if !self.replica.wait_applied(index, deadline).await {
                 return Err(Unavailable::Lagging.into());
             }
         }
@@ -129,7 +111,7 @@ impl Reader {
         };
         loop {
             let Local { value, dependencies } = if freshness == Freshness::Linearizable
-                && let Some(local) = self.replica.leases().answer(self.catch_up_deadline(deadline), &look).await
+                && let Some(local) = self.replica.leases().answer(deadline, &look).await
             {
                 local
             } else {

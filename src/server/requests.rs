@@ -285,13 +285,8 @@ impl Server {
             drop(state);
             let changed =
                 async { while applied.changed().await.is_ok() && replica.state().locks_hash() == all_locks {} };
-            if hash != seen {
+            if hash != seen || Instant::now() >= until || timeout_at(until.into(), changed).await.is_err() {
                 return respond::<AwaitLocks>(Ok((waits, hash)));
-            }
-            if Instant::now() >= until || timeout_at(until.into(), changed).await.is_err() {
-                // The grant may be among the entries that this node lacks, and nobody else can get the lock meanwhile.
-                let keeps_up = self.inner.reader.check_lag().await;
-                return respond::<AwaitLocks>(keeps_up.map(|()| (waits, hash)));
             }
         }
     }

@@ -240,13 +240,14 @@ impl Call {
                     Some(waiter) => waiter.turn().await,
                     None => tokio::time::sleep(QUERY_INTERVAL).await,
                 }
+                self.standing(request, session).await
             };
-            tokio::select! {
+            let standing = tokio::select! {
                 biased;
                 () = interrupted => return self.cancel(request, session, cancels).await,
-                () = turn => {}
-            }
-            match self.standing(request, session).await {
+                standing = turn => standing,
+            };
+            match standing {
                 Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
                     return Ok(Outcome::Held);
                 }
@@ -263,7 +264,7 @@ impl Call {
     async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = ask::lock_status(ino, session, owner, range).query;
-        let deadline = Instant::now() + SIGNAL_INTERVAL;
+        let deadline = Instant::now() + ATTEMPT_TIME;
         if request.is_claimed {
             let standing =
                 || self.mounted.locks.with_claimed(session, |locks| Ok(locks.standing(ino, session, owner, range)));

@@ -13,6 +13,7 @@ pub mod caller;
 pub mod changes;
 pub mod contents;
 pub mod events;
+mod lag;
 pub mod lease;
 mod liveness;
 mod members;
@@ -44,8 +45,6 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The pause before the second retry. It doubles up to the longest. The first retry comes at once.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// How long the test of the preferred node may take.
-const TEST_TIME: Duration = Duration::from_secs(1);
 
 /// A client of one cluster. Cloning shares the connections.
 #[derive(Clone)]
@@ -65,6 +64,7 @@ struct Inner {
     node_changed: Arc<Notify>,
     /// The node that was last found [silent](liveness).
     silent: watch::Sender<Option<SocketAddr>>,
+    lag: lag::Lag,
 }
 
 /// Why a client has no node to connect to.
@@ -83,6 +83,8 @@ pub(super) enum Route {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repeat {
     Yes,
+    /// Yes, and also if the node [lags](lag).
+    AlsoIfBehind,
     /// Yes, but a try has all the time: on a slow link, a second copy would only delay the first one.
     Patiently,
     /// It takes long, or a node would execute it again.
@@ -125,6 +127,7 @@ impl Client {
             resolver: Resolver::default(),
             node_changed: Arc::default(),
             silent: watch::Sender::default(),
+            lag: lag::Lag::default(),
         };
         Client { inner: Arc::new(inner), holder_session: Arc::default() }
     }
@@ -337,7 +340,8 @@ impl Client {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         let ask = async |freshness| {
-            let answer = self.ask(|wait_ms| RunQuery { query: query.clone(), freshness, wait_ms }, deadline).await;
+            let request = |wait_ms| RunQuery { query: query.clone(), freshness, wait_ms };
+            let answer = self.ask_tree(request, deadline).await.map(|answered| answered.response);
             answer?.map_err(Failure::Refused)
         };
         match ask(freshness).await {
@@ -355,7 +359,7 @@ impl Client {
     ) -> Result<(Head, Bytes), Failure> {
         let ask = async |freshness| {
             let read = |wait_ms| ReadFile { range, freshness, wait_ms };
-            let Answered { response, body, .. } = self.ask_of(None, read, deadline).await?;
+            let Answered { response, body, .. } = self.ask_tree(read, deadline).await?;
             Ok((response?, body))
         };
         match ask(freshness).await {
@@ -420,6 +424,15 @@ impl Client {
         unchanged(self.call(only, Repeat::Yes, request, &Bytes::new(), deadline).await)
     }
 
+    /// The same for a read of the tree, which every node answers alike.
+    pub(super) async fn ask_tree<C: Call>(
+        &self,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<Answered<C::Response>, Failure> {
+        unchanged(self.call(None, Repeat::AlsoIfBehind, request, &Bytes::new(), deadline).await)
+    }
+
     /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may
     /// take.
     async fn call<C: Call>(
@@ -434,16 +447,15 @@ impl Client {
         let mut tries = 0;
         let mut failing_since = None;
         let mut redirect = None;
-        let mut lagging = None;
         let may_change_node = only.is_none() && repeat != Repeat::No;
+        let is_read = repeat == Repeat::AlsoIfBehind;
         while Instant::now() < deadline {
-            let target = only.cloned().or_else(|| redirect.take()).or_else(|| self.target());
+            let detour = if is_read { self.detour() } else { None };
+            let target = only.cloned().or_else(|| redirect.take()).or(detour).or_else(|| self.target());
             let target = target.ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
             let until = match (&target, repeat) {
-                // No other node has answered since. With more time, this node waits until it has caught up.
-                (Route::At(address), Repeat::Yes) if lagging == Some(*address) => deadline.min(begun + 2 * TRY_TIME),
-                (Route::At(_), Repeat::Yes) => deadline.min(begun + TRY_TIME),
+                (Route::At(_), Repeat::Yes | Repeat::AlsoIfBehind) => deadline.min(begun + TRY_TIME),
                 _ => deadline,
             };
             let heard = *self.inner.links.heard.lock();
@@ -456,12 +468,10 @@ impl Client {
                 biased;
                 tried = self.try_at(&target, whole, body, deadline.min(until + GRACE)) => tried,
                 () = self.falls_silent(&target, body), if may_change_node => Err(TryError::Unknown),
+                () = self.falls_behind(&target), if is_read => Err(TryError::Unknown),
             };
             if C::IS_COMMAND && Lane::of(body) == Lane::Bulk && self.may_be_late(&tried, heard) {
                 tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;
-            }
-            if let (Route::At(address), Err(TryError::Unavailable(Unavailable::Lagging))) = (&target, &tried) {
-                lagging.get_or_insert(*address);
             }
             match tried {
                 Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
@@ -566,16 +576,8 @@ impl Client {
         if let Route::At(address) = target {
             self.inner.nodes.lock().leave(*address);
             self.inner.node_changed.notify_one();
+            self.end_detour();
         }
-    }
-
-    /// Return to the preferred node, if it hears of a leader and has applied what the leader has.
-    async fn test_preferred_node(&self) {
-        let Some(node) = self.inner.nodes.lock().to_test() else { return };
-        let until = Instant::now() + TEST_TIME;
-        let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
-        let answer = self.try_at(&Route::At(node), query, &Bytes::new(), until).await;
-        self.inner.nodes.lock().tested(node, matches!(answer, Ok((Ok(_), _))));
     }
 }
 

@@ -50,7 +50,7 @@ impl LockWaits {
             let count_max = u16::try_from(2 * list.borrow().len() + SPARE_WAITS).unwrap_or(u16::MAX);
             let request = |wait_ms: u32| AwaitLocks { session, seen, count_max, wait_ms: wait_ms.min(WAIT_MS) };
             let deadline = Instant::now() + REQUEST_TIME;
-            match client.ask(request, deadline).await {
+            match client.ask_tree(request, deadline).await.map(|answered| answered.response) {
                 Ok((_, hash)) if hash == seen => {}
                 Ok((waits, hash)) => {
                     seen = hash;

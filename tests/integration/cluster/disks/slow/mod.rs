@@ -1,10 +1,12 @@
 //! Disks whose syncs take long.
 
-use crate::cluster::shell::script;
+use crate::cluster::shell::{script, variable};
 use crate::common::Cluster;
 
 fn scene(text: &str) {
-    script(&Cluster::start(3, [1, 2]), &[include_str!("prelude.sh"), text].concat());
+    let cluster = Cluster::start(3, [1, 2]);
+    let port = variable("CS733_PORT2", &cluster.cs733(2).1.to_string());
+    script(&cluster, &[&port, include_str!("prelude.sh"), text].concat());
 }
 
 #[test]
