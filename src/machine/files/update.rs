@@ -71,15 +71,14 @@ impl Update {
     pub fn run(&self) -> ExitResult<u32> {
         let began = Instant::now();
         let mut tries = 0_u32;
-        let mut may_have_edited = false;
+        let mut edited_bytes = 0;
         loop {
             let try_began = Instant::now();
             tries = tries.saturating_add(1);
-            let (exit, why) = match self.prepare(&mut may_have_edited).and_then(|swap| self.swap_without_signals(swap))
-            {
+            let (exit, why) = match self.prepare(&mut edited_bytes).and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
-                    let who = if may_have_edited { "the command itself or others" } else { "others" };
+                    let who = if edited_bytes > 0 { "the command itself or others" } else { "others" };
                     (Exit::VersionMismatch, format!("{who} have changed it during each of {tries} tries"))
                 }
                 Err(Miss::Crowded) => {
@@ -99,7 +98,7 @@ impl Update {
         }
     }
 
-    fn prepare(&self, may_have_edited: &mut bool) -> Result<Swap, Miss> {
+    fn prepare(&self, edited_bytes: &mut u64) -> Result<Swap, Miss> {
         let file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
@@ -121,7 +120,7 @@ impl Update {
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
-        let new = self.filter(&old, may_have_edited)?;
+        let new = self.filter(&old, edited_bytes)?;
         if self.renames {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
@@ -145,7 +144,7 @@ impl Update {
                 opened => File::from(opened?),
             };
         check_on_keelfs(&file, &self.path)?;
-        let new = self.filter(b"", &mut false)?;
+        let new = self.filter(b"", &mut 0)?;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
@@ -153,8 +152,8 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
-    /// `may_have_edited` passes from one try to the next.
-    fn filter(&self, old: &[u8], may_have_edited: &mut bool) -> Result<Vec<u8>, Miss> {
+    /// `edited_bytes`: what the command may have written to the file in the previous try.
+    fn filter(&self, old: &[u8], edited_bytes: &mut u64) -> Result<Vec<u8>, Miss> {
         let Filtered { output, has_read, other_bytes } = filter::run(&self.command, old, self.bytes_max())?;
         let is_silent = !has_read && output.is_empty();
         if is_silent && !old.is_empty() {
@@ -162,10 +161,10 @@ impl Update {
         }
         // A formatter such as `rustfmt -v FILE` writes in one try, and finds nothing to do in the next one. A filter that
         // only meets a rival has its pipes and messages in each try.
-        let is_formatter = *may_have_edited && other_bytes < old.len() as u64 / 2;
+        let is_formatter = other_bytes < (*edited_bytes).min(old.len() as u64) / 2;
         let is_named = !has_read && self.is_named_by_command();
-        *may_have_edited = !has_read && self.seems_edited(old, other_bytes);
-        if is_formatter || (is_silent && *may_have_edited) {
+        *edited_bytes = if !has_read && self.seems_edited(old, other_bytes) { other_bytes } else { 0 };
+        if is_formatter || (is_silent && *edited_bytes > 0) {
             return Err(Miss::NoFilter("seems to write to the file"));
         }
         if is_named && self.is_report(old, &output) {
@@ -183,6 +182,9 @@ impl Update {
     }
 
     fn is_named_by_command(&self) -> bool {
+        if self.command.first().is_some_and(|program| program == "echo" || program == "printf") {
+            return false;
+        }
         let mut words = self.command.iter().skip(1).map(Path::new);
         words.any(|word| {
             word.file_name() == self.path.file_name() && word.canonicalize().ok() == self.path.canonicalize().ok()
@@ -190,17 +192,16 @@ impl Update {
     }
 
     /// As `md5sum FILE` or `prettier --write FILE` print it: a few new lines with the file's name, which comes neither
-    /// from a short content nor from another argument.
+    /// from the content nor from another argument.
     fn is_report(&self, old: &[u8], output: &[u8]) -> bool {
-        let name: Vec<_> = words(self.path.file_name().unwrap_or_default().as_bytes()).collect();
-        let has_name = |text: &[u8]| words(text).collect::<Vec<_>>().windows(name.len()).any(|found| found == name);
-        let is_short = |text: &[u8]| text.len() <= REPORT_BYTES_MAX && lines(text).count() <= REPORT_LINES_MAX;
-        let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
-        if old.is_empty() || (is_short(old) && has_name(old)) {
+        let name = self.path.file_name().unwrap_or_default().as_bytes();
+        let is_short = output.len() <= REPORT_BYTES_MAX && lines(output).count() <= REPORT_LINES_MAX;
+        if !is_short || !has_word(output, name) || old.is_empty() || has_word(old, name) {
             return false;
         }
-        let arguments_with_name = self.command.iter().filter(|word| has_name(word.as_bytes())).count();
-        is_short(output) && has_name(output) && lines(output).all(is_new) && arguments_with_name == 1
+        let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
+        let arguments_with_name = self.command.iter().filter(|word| has_word(word.as_bytes(), name)).count();
+        lines(output).all(is_new) && arguments_with_name == 1
     }
 
     /// Whether the file has a new content, and the command has written enough for that.
@@ -293,8 +294,10 @@ impl Update {
     }
 }
 
-fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(|byte| b" \t\n/:,'\"`()=".contains(byte))
+fn has_word(text: &[u8], word: &[u8]) -> bool {
+    let is_boundary = |byte: Option<&u8>| byte.is_none_or(|byte| b" \t\n/:,'\"`()=".contains(byte));
+    let mut starts = (0..text.len()).filter(|start| text[*start..].starts_with(word));
+    starts.any(|start| is_boundary(text[..start].last()) && is_boundary(text.get(start + word.len())))
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {

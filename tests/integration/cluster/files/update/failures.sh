@@ -109,6 +109,7 @@ exits_with 1 keelfs update mnt1/d/file --timeout 0 -- python3 -c "$crowd" 2>said
 has_said "the mount's memory"
 
 # A message about a file differs from a content that mentions the file.
-printf '%s\n' '# my list' 1 2 3 >'mnt1/my list'
+echo item >'mnt1/my list'
 refused 'only a message' keelfs update 'mnt1/my list' -- md5sum 'mnt1/my list'
-keelfs update 'mnt1/my list' -- head -n 2 'mnt1/my list'
+env -C mnt1 keelfs update 'my list' -- echo 'my list'
+keelfs update 'mnt1/my list' -- sed 's/^/# /' 'mnt1/my list'
