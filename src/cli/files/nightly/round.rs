@@ -117,7 +117,8 @@ impl Round<'_> {
         let base = self.plan.base(series, &subject, &mut progress());
         // After a short chain, more than `keep` chains stay, and may take the space of the next full backup. Only further
         // backups make the oldest chain old enough to go.
-        let may_postpone = base == Ok(None) && series.chains().len() > self.plan.keep as usize;
+        let has_extra_chains = series.chains().len() > self.plan.keep as usize;
+        let may_postpone = base == Ok(None) && has_extra_chains;
         let base = base.inspect_err(|why| warn(&format!("{why}; a full backup begins a new chain")));
         let saved = self.save(series, base.unwrap_or_default()).await;
         if let Err(error) = &saved
@@ -126,6 +127,9 @@ impl Round<'_> {
         {
             warn(&format!("{}; the full backup is postponed, and the newest chain continues", error.message));
             return self.save(series, base).await;
+        }
+        if saved.is_err() && has_extra_chains {
+            warn("more than --keep chains stay, because some are short or damaged; if space is lacking, delete one");
         }
         saved
     }
