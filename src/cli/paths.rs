@@ -3,9 +3,10 @@
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::local_target;
+use crate::machine::mounted_path::{local_target, our_mounts};
 use crate::proxy::Failure;
 use rustix::fs::{FileType, Statx};
+use std::fmt::Display;
 
 /// The tree that `--snapshot` chooses, for reading.
 pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client> {
@@ -55,23 +56,34 @@ pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath)
     let is_same = match tree.real_path(link).await {
         Ok(real) => link != to && real == *to && inode(tree, to).await?.is_some(),
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.during("find", link).into()),
-        Err(_) => match absolute_target(tree, link).await {
-            Some(target) => inode(tree, to).await? == Some(Ino(target.stx_ino)),
+        Err(_) => match target_inode(tree, link).await? {
             None => false,
+            target => inode(tree, to).await? == target,
         },
     };
-    if is_same {
-        return Err(ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second")));
-    }
-    Ok(())
+    if is_same { Err(own_target(link, to)) } else { Ok(()) }
 }
 
-pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> bool {
-    let is_directory = |target: Statx| FileType::from_raw_mode(target.stx_mode.into()).is_dir();
-    match tree.real_path(path).await {
-        Ok(real) => tree.metadata(real).await.is_ok_and(|found| found.is_dir()),
-        Err(_) => absolute_target(tree, path).await.is_some_and(is_directory),
+pub fn own_target(link: impl Display, to: impl Display) -> ExitError {
+    ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second"))
+}
+
+/// The inode of the tree to which a link leads.
+pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<Ino>> {
+    let is_mounted = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
+    match tree.real_path(link).await {
+        Ok(real) => inode(tree, &real).await,
+        Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
+        Err(_) => Ok(absolute_target(tree, link).await.filter(is_mounted).map(|target| Ino(target.stx_ino))),
     }
+}
+
+/// `None`: the path leads nowhere.
+pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> Option<bool> {
+    Some(match tree.real_path(path).await {
+        Ok(real) => tree.metadata(real).await.ok()?.is_dir(),
+        Err(_) => FileType::from_raw_mode(absolute_target(tree, path).await?.stx_mode.into()).is_dir(),
+    })
 }
 
 /// The tree cannot follow an absolute link. But this machine can, often back into a mount.

@@ -152,7 +152,7 @@ fn mounts() -> impl Iterator<Item = MountInfo> {
     MountInfo::all_of(Path::new("/proc/thread-self")).into_iter()
 }
 
-fn our_mounts() -> impl Iterator<Item = MountInfo> {
+pub fn our_mounts() -> impl Iterator<Item = MountInfo> {
     mounts().filter(MountInfo::is_ours)
 }
 

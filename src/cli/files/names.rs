@@ -75,7 +75,9 @@ async fn rename(client: &Client, from: &TreePath, named: &TreePath) -> ExitResul
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
-        (Ok(_), Some(_)) if leads_to_directory(named).await && !leads_to_directory(from).await => {
+        (Ok(_), Some(_))
+            if leads_to_directory(named).await == Some(true) && leads_to_directory(from).await == Some(false) =>
+        {
             return Err(ExitError::failed(format!(
                 "cannot move {from} to {named}, which is a link to a directory: name that directory, or remove the link"
             )));

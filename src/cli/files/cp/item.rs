@@ -138,13 +138,29 @@ impl Copier<'_> {
             Endpoint::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
             Endpoint::Tree(path) => self.tree.read_link(path).await?,
         };
-        if let (Endpoint::Tree(from), Endpoint::Tree(to)) = (from, to) {
-            paths::check_not_own_target(self.tree, from, to).await?;
-        }
+        self.check_not_own_target(from, to).await?;
         match to {
             Endpoint::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
             Endpoint::Tree(path) => Ok(self.tree.symlink(target, path).await?),
         }
+    }
+
+    /// A link must not replace the file to which it leads, even if a mount shows one of them.
+    async fn check_not_own_target(&self, link: &Endpoint, to: &Endpoint) -> ExitResult {
+        if let (Endpoint::Tree(link), Endpoint::Tree(to)) = (link, to) {
+            return paths::check_not_own_target(self.tree, link, to).await;
+        }
+        let Ok(Some(file @ Item { kind: FileKind::File, .. })) = self.look(to, Links::Keep).await else {
+            return Ok(());
+        };
+        let target = match link {
+            Endpoint::Local(path) => path.metadata().ok().map(|target| target.ino()),
+            Endpoint::Tree(path) => paths::target_inode(self.tree, path).await?.map(|target| target.0),
+        };
+        if target == Some(file.ino) && self.common_inode(link, to).await?.is_some() {
+            return Err(paths::own_target(link, to));
+        }
+        Ok(())
     }
 
     /// With `--preserve`: give a copy the attributes of its source.

@@ -66,6 +66,10 @@ refused 'link to a directory' keelfs mv mnt1/private/f mnt1/to-directory
 refused 'same file' keelfs mv mnt1/to-file mnt1/private/f
 ln -s to-directory/f mnt1/through
 refused 'same file' keelfs mv mnt1/through mnt1/private/f
+refused 'same file' keelfs cp -r mnt1/through :/private/f
+refused 'same file' keelfs cp -r :/through mnt1/private/f
+ln -s /only/on/other/machines mnt1/next
+keelfs mv mnt1/next mnt1/to-directory
 says 'new means /new' env -C mnt1/site keelfs txn --write new=/dev/null
 
 exec 8>mnt1/lock
