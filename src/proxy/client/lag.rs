@@ -10,16 +10,18 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_fs::Query;
+use keelfs_protocol::links::{Lane, To};
 use keelfs_protocol::{Freshness, GetRoster, RunQuery, wait_ms};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// A read that takes so long starts a test. A test that takes so long is extended to the other nodes.
 const SLOW_TIME: Duration = Duration::from_millis(500);
 const TEST_TIME: Duration = Duration::from_secs(1);
+const TEST_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a client within a lagging node reads from another one.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 
@@ -35,11 +37,18 @@ impl Client {
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
         let mut substitute = self.inner.lag.substitute.subscribe();
-        if !self.inner.lag.is_testing.swap(true, SeqCst) {
-            // The test outlasts a read that waits just under its time.
-            tokio::spawn(self.clone().leave_if_behind(target.clone()));
+        loop {
+            if !self.inner.lag.is_testing.swap(true, SeqCst) {
+                // The test outlasts a read that waits just under its time.
+                tokio::spawn(self.clone().leave_if_behind(target.clone()));
+            }
+            if timeout(TEST_INTERVAL, substitute.changed()).await.is_ok()
+                && let Some((node, _)) = *substitute.borrow()
+                && !matches!(target, Route::At(asked) if *asked == node)
+            {
+                return;
+            }
         }
-        _ = substitute.changed().await;
     }
 
     /// Where a client within a node reads, while that node lags.
@@ -97,6 +106,14 @@ impl Client {
     /// Whether the node hears of a leader, and applies in time what that leader has.
     async fn is_up_to_date(&self, node: &Route, until: Instant) -> bool {
         let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
-        matches!(self.try_at(node, query, &Bytes::new(), until).await, Ok((Ok(_), _)))
+        let answer = match *node {
+            Route::Here(_) => self.try_at(node, query, &Bytes::new(), until).await,
+            Route::At(address) => {
+                // On a slow link, the contents of files would delay the answer on any other connection.
+                let to = To { address, node: None, lane: Lane::Renewal };
+                self.inner.links.ask(to, query, Bytes::new(), until).await
+            }
+        };
+        matches!(answer, Ok((Ok(_), _)))
     }
 }

@@ -468,7 +468,8 @@ impl Client {
                 biased;
                 tried = self.try_at(&target, whole, body, deadline.min(until + GRACE)) => tried,
                 () = self.falls_silent(&target, body), if may_change_node => Err(TryError::Unknown),
-                () = self.falls_behind(&target), if is_read => Err(TryError::Unknown),
+                // Only once, so that wrong verdicts cannot starve a long read.
+                () = self.falls_behind(&target), if is_read && !uncertain => Err(TryError::Unknown),
             };
             if C::IS_COMMAND && Lane::of(body) == Lane::Bulk && self.may_be_late(&tried, heard) {
                 tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;

@@ -29,3 +29,8 @@ fn a_hung_leader_stays_if_the_others_cannot_elect_one() {
 fn an_interrupted_wait_leaves_no_lock() {
     scene(include_str!("signal.sh"));
 }
+
+#[test]
+fn a_slow_link_is_not_taken_for_a_lagging_node() {
+    script(&Cluster::start(1, []), include_str!("link.sh"));
+}
