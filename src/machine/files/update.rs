@@ -182,7 +182,7 @@ impl Update {
     }
 
     fn is_named_by_command(&self) -> bool {
-        if self.command.first().is_some_and(|program| program == "echo" || program == "printf") {
+        if self.command.first().map(Path::new).is_some_and(|path| path.ends_with("echo") || path.ends_with("printf")) {
             return false;
         }
         let mut words = self.command.iter().skip(1).map(Path::new);
@@ -195,8 +195,12 @@ impl Update {
     /// from the content nor from another argument.
     fn is_report(&self, old: &[u8], output: &[u8]) -> bool {
         let name = self.path.file_name().unwrap_or_default().as_bytes();
-        let is_short = output.len() <= REPORT_BYTES_MAX && lines(output).count() <= REPORT_LINES_MAX;
-        if !is_short || !has_word(output, name) || old.is_empty() || has_word(old, name) {
+        let is_short = |text: &[u8]| text.len() <= REPORT_BYTES_MAX && lines(text).count() <= REPORT_LINES_MAX;
+        if !is_short(output) || !has_word(output, name) || old.is_empty() {
+            return false;
+        }
+        // Source files often name themselves in a comment. But a name such as `state` may be a key of the content.
+        if (is_short(old) || self.path.extension().is_none()) && has_word(old, name) {
             return false;
         }
         let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);

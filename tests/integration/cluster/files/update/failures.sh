@@ -113,3 +113,5 @@ echo item >'mnt1/my list'
 refused 'only a message' keelfs update 'mnt1/my list' -- md5sum 'mnt1/my list'
 env -C mnt1 keelfs update 'my list' -- echo 'my list'
 keelfs update 'mnt1/my list' -- sed 's/^/# /' 'mnt1/my list'
+printf '%s\n' '// main.c' 1 2 3 >mnt1/main.c
+refused 'only a message' keelfs update mnt1/main.c -- wc mnt1/main.c
