@@ -70,12 +70,16 @@ pub fn own_target(link: impl Display, to: impl Display) -> ExitError {
 
 /// The inode of the tree to which a link leads.
 pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<Ino>> {
-    let is_mounted = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
     match tree.real_path(link).await {
         Ok(real) => inode(tree, &real).await,
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
-        Err(_) => Ok(absolute_target(tree, link).await.filter(is_mounted).map(|target| Ino(target.stx_ino))),
+        Err(_) => Ok(absolute_target(tree, link).await.and_then(mounted_inode)),
     }
+}
+
+/// `None`: the file is on no mount of keelfs.
+pub fn mounted_inode(file: Statx) -> Option<Ino> {
+    our_mounts().any(|mount| u64::from(mount.id) == file.stx_mnt_id).then_some(Ino(file.stx_ino))
 }
 
 /// `None`: the path leads nowhere.
@@ -87,7 +91,7 @@ pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> Option<bool> 
 }
 
 /// The tree cannot follow an absolute link. But this machine can, often back into a mount.
-async fn absolute_target(tree: &Client, link: &TreePath) -> Option<Statx> {
+pub async fn absolute_target(tree: &Client, link: &TreePath) -> Option<Statx> {
     local_target(&tree.way_out(link).await?)
 }
 

@@ -9,8 +9,9 @@ use crate::client::{self, DirEntry};
 use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
 use crate::fuse::table::mounts;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mounted_path::local_target;
 use crate::proxy::ask;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, major, minor, utimensat};
+use rustix::fs::{AtFlags, CWD, Statx, Timespec, Timestamps, major, minor, utimensat};
 use std::fmt::Display;
 use std::fs::{DirBuilder, Metadata, Permissions};
 use std::io::ErrorKind;
@@ -153,14 +154,20 @@ impl Copier<'_> {
         let Ok(Some(file @ Item { kind: FileKind::File, .. })) = self.look(to, Links::Keep).await else {
             return Ok(());
         };
-        let target = match link {
-            Endpoint::Local(path) => path.metadata().ok().map(|target| target.ino()),
-            Endpoint::Tree(path) => paths::target_inode(self.tree, path).await?.map(|target| target.0),
+        let inode = Some(Ino(file.ino));
+        let is_mounted = |path| local_target(path).and_then(paths::mounted_inode) == inode;
+        let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
+        let is_same = match (link, to) {
+            (Endpoint::Tree(link), Endpoint::Local(to)) if is_mounted(to) => {
+                paths::target_inode(self.tree, link).await? == inode
+            }
+            (Endpoint::Tree(link), Endpoint::Local(to)) => {
+                paths::absolute_target(self.tree, link).await.map(identity) == local_target(to).map(identity)
+            }
+            (Endpoint::Local(link), _) => is_mounted(link),
+            _ => false,
         };
-        if target == Some(file.ino) && self.common_inode(link, to).await?.is_some() {
-            return Err(paths::own_target(link, to));
-        }
-        Ok(())
+        if is_same { Err(paths::own_target(link, to)) } else { Ok(()) }
     }
 
     /// With `--preserve`: give a copy the attributes of its source.

@@ -68,6 +68,9 @@ ln -s to-directory/f mnt1/through
 refused 'same file' keelfs mv mnt1/through mnt1/private/f
 refused 'same file' keelfs cp -r mnt1/through :/private/f
 refused 'same file' keelfs cp -r :/through mnt1/private/f
+touch local-file
+ln -s "$PWD/local-file" mnt1/to-local
+refused 'same file' keelfs cp -r :/to-local local-file
 ln -s /only/on/other/machines mnt1/next
 keelfs mv mnt1/next mnt1/to-directory
 says 'new means /new' env -C mnt1/site keelfs txn --write new=/dev/null
