@@ -45,7 +45,6 @@ def original() -> Path:
 def data_in(site: Path) -> Path:
     if not (site / "postgres").exists():
         shell(f"cp -a --sparse=never {original()} postgres; sync postgres", site)
-        # PostgreSQL itself writes and reads the tables, so the caches are those of a running database.
         with server(site / "postgres"):
             fill("postgres", SCALE)
     return site / "postgres"
@@ -69,6 +68,9 @@ def load(site: Path) -> float:
 
 def transactions(site: Path, scripts: list[str], count: int, clients: int = 1) -> float:
     with server(data_in(site)):
+        # A running database has read its table and its index lately. An idle one may have left the caches.
+        query("postgres", "SELECT sum(abalance) FROM pgbench_accounts")
+        query("postgres", "SELECT count(*) FROM (SELECT aid FROM pgbench_accounts ORDER BY aid) AS sorted")
         # Fills the buffers. Another seed, so that they do not hold the very rows of the job.
         pgbench(["select-only"], 3000, clients=1, seed=2)
         return pgbench(scripts, count, clients, seed=1)
