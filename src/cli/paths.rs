@@ -3,7 +3,7 @@
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::{local_target, our_mounts};
+use crate::machine::mounted_path::{local_path, local_target, our_mounts};
 use crate::proxy::Failure;
 use rustix::fs::{FileType, Statx};
 use std::fmt::Display;
@@ -73,7 +73,7 @@ pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<I
     match tree.real_path(link).await {
         Ok(real) => inode(tree, &real).await,
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
-        Err(_) => Ok(absolute_target(tree, link).await.and_then(mounted_inode)),
+        Err(_) => Ok(outside_target(tree, link).await.and_then(mounted_inode)),
     }
 }
 
@@ -86,13 +86,13 @@ pub fn mounted_inode(file: Statx) -> Option<Ino> {
 pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> Option<bool> {
     Some(match tree.real_path(path).await {
         Ok(real) => tree.metadata(real).await.ok()?.is_dir(),
-        Err(_) => FileType::from_raw_mode(absolute_target(tree, path).await?.stx_mode.into()).is_dir(),
+        Err(_) => FileType::from_raw_mode(outside_target(tree, path).await?.stx_mode.into()).is_dir(),
     })
 }
 
-/// The tree cannot follow an absolute link. But this machine can, often back into a mount.
-pub async fn absolute_target(tree: &Client, link: &TreePath) -> Option<Statx> {
-    local_target(&tree.way_out(link).await?)
+/// The tree cannot follow a link that leaves it. But this machine can, often back into a mount.
+pub async fn outside_target(tree: &Client, link: &TreePath) -> Option<Statx> {
+    local_target(&tree.way_out(link).await.or_else(|| local_path(link))?)
 }
 
 /// The path with all its symbolic links followed.

@@ -162,7 +162,7 @@ impl Copier<'_> {
                 paths::target_inode(self.tree, link).await? == inode
             }
             (Endpoint::Tree(link), Endpoint::Local(to)) => {
-                paths::absolute_target(self.tree, link).await.map(identity) == local_target(to).map(identity)
+                paths::outside_target(self.tree, link).await.map(identity) == local_target(to).map(identity)
             }
             (Endpoint::Local(link), _) => is_mounted(link),
             _ => false,

@@ -87,3 +87,7 @@ for path in /site/d/f :/site/d/f; do
     refused "did you mean $top/bind/d/f?" unshare --mount sh alone keelfs update "$path" -- cat
     refused "did you mean $top/bind/d/f?" unshare --mount sh alone keelfs sync "$path"
 done
+
+# So does following a link above the root.
+ln -s "../../../${top##*/}/bind/d/f" bind/d/around
+refused 'same file' unshare --mount sh alone keelfs mv /site/d/around /site/d/f
