@@ -13,9 +13,8 @@ use keelfs_fs::Query;
 use keelfs_protocol::links::{Lane, To};
 use keelfs_protocol::{Freshness, GetRoster, RunQuery, wait_ms};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// A read that takes so long starts a test. A test that takes so long is extended to the other nodes.
@@ -25,20 +24,13 @@ const TEST_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a client within a lagging node reads from another one.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
-pub(super) struct Lag {
-    is_testing: AtomicBool,
-    /// The node that has passed a test instead of the node in use, and when.
-    substitute: watch::Sender<Option<(SocketAddr, Instant)>>,
-}
-
 impl Client {
     /// Resolves when a read should no longer wait for this node.
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
-        let mut substitute = self.inner.lag.substitute.subscribe();
+        let mut substitute = self.inner.substitute.subscribe();
         loop {
-            if !self.inner.lag.is_testing.swap(true, SeqCst) {
+            if !self.inner.is_testing_lag.swap(true, SeqCst) {
                 // The test outlasts a read that waits just under its time.
                 tokio::spawn(self.clone().leave_if_behind(target.clone()));
             }
@@ -54,13 +46,13 @@ impl Client {
     /// Where a client within a node reads, while that node lags.
     pub(super) fn detour(&self) -> Option<Route> {
         self.inner.here.as_ref()?;
-        let (node, found) = (*self.inner.lag.substitute.borrow())?;
+        let (node, found) = (*self.inner.substitute.borrow())?;
         (found.elapsed() < DETOUR_TIME).then_some(Route::At(node))
     }
 
     pub(super) fn end_detour(&self) {
         if self.detour().is_some() {
-            self.inner.lag.substitute.send_replace(None);
+            self.inner.substitute.send_replace(None);
         }
     }
 
@@ -82,9 +74,9 @@ impl Client {
             if let Route::At(address) = node {
                 self.inner.nodes.lock().replace(address, substitute);
             }
-            self.inner.lag.substitute.send_replace(Some((substitute, Instant::now())));
+            self.inner.substitute.send_replace(Some((substitute, Instant::now())));
         }
-        self.inner.lag.is_testing.store(false, SeqCst);
+        self.inner.is_testing_lag.store(false, SeqCst);
     }
 
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {

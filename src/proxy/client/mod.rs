@@ -31,7 +31,7 @@ use nodes::Nodes;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep_until;
@@ -64,7 +64,9 @@ struct Inner {
     node_changed: Arc<Notify>,
     /// The node that was last found [silent](liveness).
     silent: watch::Sender<Option<SocketAddr>>,
-    lag: lag::Lag,
+    is_testing_lag: AtomicBool,
+    /// The node that has last passed a test for [lag] instead of the node in use, and when.
+    substitute: watch::Sender<Option<(SocketAddr, Instant)>>,
 }
 
 /// Why a client has no node to connect to.
@@ -127,7 +129,8 @@ impl Client {
             resolver: Resolver::default(),
             node_changed: Arc::default(),
             silent: watch::Sender::default(),
-            lag: lag::Lag::default(),
+            is_testing_lag: AtomicBool::default(),
+            substitute: watch::Sender::default(),
         };
         Client { inner: Arc::new(inner), holder_session: Arc::default() }
     }
