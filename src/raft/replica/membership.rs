@@ -4,6 +4,7 @@
 //! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
 
 use super::Replica;
+use crate::base::types::{LogId, Membership, Payload, Types};
 use crate::members::changes::{Changes, MemberError, MembershipView, Step};
 use crate::members::changes::{member_name, why_not};
 use bytes::Bytes;
@@ -15,7 +16,6 @@ use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use tokio::sync::OwnedMutexGuard;
 
 /// How often the leader checks which members have responded.
 const ASK_EVERY: Duration = Duration::from_millis(20);
@@ -167,14 +167,12 @@ impl Replica {
 
     async fn make_step(&self, view: &MembershipView, step: Step) -> Result<(), MemberError> {
         match step {
-            Step::Finish => self.change(view, step.changes()).await,
+            Step::Finish => self.change(view, finish()).await,
             // A learner has no vote to pass on. The next step promotes the new node.
             Step::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
                 self.change(view, ChangeMembers::RemoveNodes(BTreeSet::from([old]))).await
             }
-            Step::Promote { node, instead } => {
-                self.change_voters(view, step.changes(), view.voters_with(node, instead)).await
-            }
+            Step::Promote { node, instead } => self.change_voters(view, view.voters_with(node, instead)).await,
         }
     }
 
@@ -193,48 +191,37 @@ impl Replica {
         }
         let voters = view.voters.all();
         if voters.contains(&node) {
-            let remaining = &voters - &leaving;
-            self.change_voters(view, ChangeMembers::RemoveVoters(leaving), remaining).await?;
+            self.change_voters(view, &voters - &leaving).await?;
         } else {
             self.change(view, ChangeMembers::RemoveNodes(leaving)).await?;
         }
         Ok(MemberChanged::Removed(node))
     }
 
-    /// Make all steps of a change, if the membership is still the one that was checked.
+    /// Make a change that needs one entry, if the membership is still the one that was checked.
     async fn change(&self, view: &MembershipView, changes: Changes) -> Result<(), MemberError> {
-        self.change_holding(view, changes, None).await
+        let changed = self.raft.change_membership_if(changes, false, follows(view.entry)).await;
+        changed.map(drop).map_err(|error| why_not(error, view.entry, *self.parts.reports.membership().log_id()))
     }
 
-    /// The same for a change that ends with these voters.
-    async fn change_voters(
-        &self,
-        view: &MembershipView,
-        changes: Changes,
-        voters: BTreeSet<NodeId>,
-    ) -> Result<(), MemberError> {
+    /// Change to these voters by joint consensus, if the membership is still the one that was checked.
+    ///
+    /// openraft would add or remove a single voter with one entry (`next_membership`). A new node would then count as a
+    /// voter before the new majority has the log, and a removal that others have seen could be undone.
+    async fn change_voters(&self, view: &MembershipView, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
         let horizon = if voters.is_disjoint(&view.witnesses) { None } else { Some(self.hold_horizon(&voters).await?) };
-        self.change_holding(view, changes, horizon).await
-    }
-
-    async fn change_holding(
-        &self,
-        view: &MembershipView,
-        changes: Changes,
-        horizon: Option<OwnedMutexGuard<()>>,
-    ) -> Result<(), MemberError> {
-        let (raft, last_membership_log_id) = (self.raft.clone(), view.entry);
-        let guard = Precondition::LastMembershipLogId { last_membership_log_id };
+        // A node may have failed during a transfer of leadership, or during the wait for the horizon.
+        self.fresh_view().await?.must_live(&voters, "this change")?;
+        let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
+        let (raft, checked) = (self.raft.clone(), view.entry);
         // A task of its own makes both steps even if the caller is cancelled.
-        let changed = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let _horizon = horizon;
-            raft.change_membership_if(changes, false, [guard]).await
+            let first = raft.append_membership(joint, Payload::Blank, follows(checked)).await?;
+            raft.change_membership_if(finish(), false, follows(Some(first.log_id))).await
         });
-        match changed.await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(why_not(error, view.entry, *self.parts.reports.membership().log_id())),
-            Err(_) => Err(TryError::Unknown.into()),
-        }
+        let changed = task.await.map_err(|_| TryError::Unknown)?;
+        changed.map(drop).map_err(|error| why_not(error, checked, *self.parts.reports.membership().log_id()))
     }
 
     /// The leader's view. Only members that have responded since this call count as alive.
@@ -282,6 +269,15 @@ impl Replica {
     }
 }
 
+/// Of two sets of voters, only the new set remains.
+fn finish() -> Changes {
+    ChangeMembers::AddVoterIds(BTreeSet::new())
+}
+
+fn follows(last_membership_log_id: Option<LogId>) -> [Precondition<Types>; 1] {
+    [Precondition::LastMembershipLogId { last_membership_log_id }]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -291,7 +287,7 @@ mod tests {
     use std::net::SocketAddr;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_change_that_was_checked_against_an_older_membership_is_refused() {
+    async fn a_change_whose_check_is_outdated_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let start = Start { incarnation: 1, run: 1, ..Start::default() };
         let own = Identity { cluster: uuid::Uuid::from_u128(1), node: Some(1), start, keys: None };
@@ -313,6 +309,12 @@ mod tests {
         let refused = replica.change(&checked, add(3)).await;
         assert!(matches!(&refused, Err(MemberError::InProgress)), "{refused:?}");
         replica.change(&committed().await, add(3)).await.unwrap();
+
+        // Node 2 does not run, so the cluster would stop.
+        let view = committed().await;
+        let promotion = replica.make_step(&view, Step::Promote { node: 2, instead: None });
+        let refused = tokio::time::timeout(Duration::from_secs(60), promotion).await;
+        assert!(matches!(&refused, Ok(Err(MemberError::Refused(_)))), "{refused:?}");
         replica.shutdown().await;
     }
 }

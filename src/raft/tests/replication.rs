@@ -309,3 +309,16 @@ async fn copies_come_from_the_current_members_or_from_the_configured_nodes() {
     assert_eq!(others(), [stays, 4]);
     assert_eq!(peers.others()[1].1, address);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn even_a_single_voter_leaves_by_joint_consensus() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    leader.change_members(MemberChange::Remove { node: leader.id() % 3 + 1 }).await.unwrap();
+    let stored = leader.parts.log.entries(0, leader.state().applied().0 + 1, usize::MAX, false).unwrap();
+    let sets_of_voters = |entry| match crate::base::payload::from_stored(entry).unwrap().payload {
+        openraft::EntryPayload::Membership(membership) => Some(membership.get_joint_config().len()),
+        _ => None,
+    };
+    assert_eq!(stored.into_iter().filter_map(sets_of_voters).collect::<Vec<_>>(), [1, 2, 1]);
+}

@@ -23,7 +23,8 @@ use keelfs_fs::State;
 use keelfs_log::Log;
 use keelfs_net::{NodeAddress, NodeId};
 use keelfs_protocol::{Member, NodeKind, TargetRole, TryError};
-use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
+use openraft::errors::ChangeMembershipError::{InProgress, UncommittedLeaderLog};
+use openraft::errors::{ClientWriteError, PreconditionFailed, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -137,7 +138,7 @@ impl MembershipView {
     }
 
     /// Check that a majority of these voters would respond, and store changes.
-    fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
+    pub fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let silent: Vec<_> = voters.difference(&self.responding).map(u64::to_string).collect();
         let (all, responding) = (voters.len(), voters.len() - silent.len());
         match Voters::from([voters.clone()]).have_majority(|node| self.responding.contains(&node)) {
@@ -351,19 +352,6 @@ fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
 
 pub type Changes = ChangeMembers<NodeId, Member>;
 
-impl Step {
-    pub fn changes(self) -> Changes {
-        match self {
-            Step::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
-            Step::Promote { node, instead: None } => ChangeMembers::AddVoterIds(BTreeSet::from([node])),
-            Step::Promote { node, instead: Some(old) } => ChangeMembers::Batch(vec![
-                ChangeMembers::AddVoterIds(BTreeSet::from([node])),
-                ChangeMembers::RemoveVoters(BTreeSet::from([old])),
-            ]),
-        }
-    }
-}
-
 /// Why openraft did not make a change, or may have made it. `checked`: the entry of the membership that was checked;
 /// `now`: the entry of the current membership, which may be the first step of this change.
 pub fn why_not(
@@ -384,13 +372,13 @@ pub fn why_not(
             MemberError::InProgress
         }
         ClientWriteError::ForwardToLeader(_) if now == checked => TryError::NotLeader { leader: None }.into(),
-        ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) if now == checked => {
+        ClientWriteError::ChangeMembershipError(InProgress(_) | UncommittedLeaderLog(_)) if now == checked => {
             MemberError::InProgress
         }
         // The second step failed. The first one was made, and this leader or the next one continues from there.
         ClientWriteError::ForwardToLeader(_)
         | ClientWriteError::PreconditionFailed(_)
-        | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => TryError::Unknown.into(),
+        | ClientWriteError::ChangeMembershipError(InProgress(_) | UncommittedLeaderLog(_)) => TryError::Unknown.into(),
         other => MemberError::Refused(other.to_string()),
     }
 }

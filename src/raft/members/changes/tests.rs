@@ -2,7 +2,7 @@ use super::*;
 use crate::base::types::log_id;
 use keelfs_log::EntryId;
 use keelfs_protocol::{Roster, RosterEntry};
-use openraft::errors::{ForwardToLeader, InProgress};
+use openraft::errors::{ChangeMembershipError, ForwardToLeader, InProgress, UncommittedLeaderLog};
 
 fn set(nodes: &[NodeId]) -> BTreeSet<NodeId> {
     nodes.iter().copied().collect()
@@ -163,6 +163,8 @@ fn the_outcome_of_a_change_that_may_have_been_made_is_unknown() {
     let elsewhere = MemberError::Failed(TryError::NotLeader { leader: None });
     assert_eq!(why(forward().into(), checked), elsewhere, "nothing was changed");
     assert_eq!(why(mismatch(checked).into(), id(7)), MemberError::InProgress, "another change was made");
+    let too_early = UncommittedLeaderLog { committed: checked, leader_log_id: id(7).unwrap() };
+    assert_eq!(why(ChangeMembershipError::from(too_early).into(), checked), MemberError::InProgress, "a new leader");
     for (error, now) in [
         (ClientWriteError::LogEntryDiscarded(forward()), checked),
         (forward().into(), joint),
