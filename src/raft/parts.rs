@@ -18,6 +18,7 @@ use keelfs_fs::LogIndex;
 use keelfs_log::Log;
 use keelfs_net::NodeId;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
@@ -48,6 +49,11 @@ pub struct Parts {
 }
 
 impl Parts {
+    /// The other members, including those that have joined since this node fell behind.
+    pub fn current_peers(&self) -> Vec<(NodeId, SocketAddr)> {
+        self.admission.nodes(&self.peers).into_iter().filter(|(node, _)| *node != self.own).collect()
+    }
+
     pub fn voters(&self) -> Voters {
         self.reports.read(|report| Voters::of(&report.membership_config))
     }

@@ -207,7 +207,7 @@ impl AdmissionControl {
     }
 
     /// The addresses of all nodes, as far as they are known.
-    fn nodes(&self, peers: &Peers) -> BTreeMap<NodeId, SocketAddr> {
+    pub(crate) fn nodes(&self, peers: &Peers) -> BTreeMap<NodeId, SocketAddr> {
         let newest = self.newest_membership();
         if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }
     }

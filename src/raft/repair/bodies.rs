@@ -249,7 +249,7 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     if !parts.needs_body(index) {
         return Err(unneeded());
     }
-    let (mut sources, leader) = (parts.peers.others(), parts.reports.now().current_leader);
+    let (mut sources, leader) = (parts.current_peers(), parts.reports.now().current_leader);
     sources.sort_by_key(|(node, _)| (parts.published.root().is_witness(*node), Some(*node) != leader));
     let mut fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
     if fetcher.fetch(vec![index.0]).await?.is_empty() { Ok(()) } else { Err(unneeded()) }

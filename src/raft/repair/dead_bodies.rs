@@ -124,7 +124,7 @@ async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io:
 /// `None`: no other node is known to lead.
 async fn ask_leader<A: DeserializeOwned>(parts: &Parts, kind: u8, request: &impl Serialize) -> io::Result<Option<A>> {
     let leader = parts.reports.read(|report| report.current_leader);
-    let Some(leader) = parts.peers.others().into_iter().find(|(node, _)| Some(*node) == leader) else {
+    let Some(leader) = parts.current_peers().into_iter().find(|(node, _)| Some(*node) == leader) else {
         return Ok(None);
     };
     Ok(Some(parts.peers.ask(leader, kind, request, ANSWER_TIME).await?.0))

@@ -114,12 +114,12 @@ pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: 
     }
 }
 
-async fn try_once(Parts { log, peers, .. }: &Parts, index: u64) -> Result<NodeId, String> {
+async fn try_once(parts @ Parts { log, peers, .. }: &Parts, index: u64) -> Result<NodeId, String> {
     if log.entry_id(index).is_none() {
         return Err("it is not in the log".into());
     }
     let mut why = "there is no other node".to_string();
-    for (node, address) in peers.others() {
+    for (node, address) in parts.current_peers() {
         why = match fetch(peers, node, address, index..index + 1).await.map(|mut found| found.pop()) {
             Ok(Some(entry)) => match replace(log, entry).await {
                 Ok(true) => return Ok(node),

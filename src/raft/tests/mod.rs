@@ -107,6 +107,13 @@ struct Node {
     running: Option<Running>,
 }
 
+impl Node {
+    fn new(id: NodeId, disk: Option<SimulatedDisk>, is_old: bool) -> Node {
+        let (directory, address) = (tempfile::tempdir().unwrap(), ports::free_address());
+        Node { id, directory, disk, address, is_old: Arc::new(is_old.into()), running: None }
+    }
+}
+
 struct Running {
     replica: Replica,
     server: tokio::task::JoinHandle<()>,
@@ -170,18 +177,8 @@ impl Cluster {
     }
 
     async fn start_with(disks: Vec<Option<SimulatedDisk>>, segment_bytes: u64, are_old: bool) -> Cluster {
-        let (mut nodes, count) = (Vec::new(), disks.len() as u64);
-        for (id, disk) in (1..).zip(disks) {
-            let address = ports::free_address();
-            nodes.push(Node {
-                id,
-                directory: tempfile::tempdir().unwrap(),
-                disk,
-                address,
-                is_old: Arc::new(are_old.into()),
-                running: None,
-            });
-        }
+        let count = disks.len() as u64;
+        let nodes = (1..).zip(disks).map(|(id, disk)| Node::new(id, disk, are_old)).collect();
         let mut cluster =
             Cluster { nodes, segment_bytes, tuning: TUNING, incarnation: 0, session: SessionId(0), sequence: 0 };
         for id in 1..=count {

@@ -245,3 +245,25 @@ async fn a_node_catches_up_without_space_for_the_old_and_the_new_contents() {
         cluster.small_disk_has(&files, body(2, length)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_full_node_catches_up_with_a_leader_that_joined_in_its_absence() {
+    let mut cluster = Cluster::with_small_disk().await;
+    cluster.write_files("file", 1, 256 << 10).await;
+    cluster.agree().await;
+    cluster.stop(3).await;
+    let files = cluster.write_files("file", 2, 256 << 10).await;
+
+    cluster.nodes.push(Node::new(4, Some(SimulatedDisk::new()), false));
+    let add = MemberChange::Add { address: cluster.addresses()[&4], name: "new".into(), becomes: TargetRole::Voter };
+    cluster.leader().await.change_members(add).await.unwrap();
+    cluster.boot(4).await;
+    cluster.leader().await.raft.change_membership([1, 2, 3, 4], false).await.unwrap();
+    while cluster.leader().await.id() != 4 {
+        cluster.agree().await;
+        cluster.leader().await.transfer_leader(4).await.unwrap();
+    }
+
+    cluster.boot(3).await;
+    cluster.small_disk_has(&files, body(2, 256 << 10)).await;
+}
