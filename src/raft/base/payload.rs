@@ -152,10 +152,6 @@ impl From<&Membership> for StoredMembers {
 impl TryFrom<StoredMembers> for Membership {
     type Error = CodecError;
     fn try_from(stored: StoredMembers) -> Result<Membership, CodecError> {
-        // The empty membership of a node that has never been a member. `Membership::new` refuses it.
-        if stored.configs.is_empty() && stored.nodes.is_empty() {
-            return Ok(Membership::default());
-        }
         Membership::new(stored.configs, stored.nodes)
             .map_err(|e| CodecError::Undecodable { what: "membership", why: e.to_string() })
     }

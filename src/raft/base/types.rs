@@ -39,7 +39,7 @@ pub type Snapshot<D> = openraft::Snapshot<LeaderId, Membership, D>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub type AppendResult = openraft::raft::AppendResult<Types>;
 pub type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
-/// Changes only with the vote, the role and the membership.
+/// Changes only with the vote, the role, the membership, and a message of the leader.
 pub type RoleMetrics =
     openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>;
 

@@ -121,8 +121,7 @@ fn unreachable(why: impl ToString) -> RPCError<Types> {
 }
 
 impl Connection {
-    /// The connection to the node's current address. openraft keeps this client when a node gets another address, and a
-    /// name may get one at any time.
+    /// The connection to the node's current address. A name may get another address at any time.
     fn link(&self, purpose: Purpose) -> Rpc<Link> {
         let (peers, membership) = (&self.parts.peers, self.parts.reports.membership());
         let at = membership.get_node(&self.node).map_or(&self.at, |member| &member.address);
