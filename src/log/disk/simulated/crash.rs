@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::{Change, DiskState, Inode, apply_name, sectors};
+use super::state::{BLOCK_BYTES, Change, DiskState, Inode, apply_name, sectors};
 
 /// The changes that survive a power failure, among those that were not synced.
 #[derive(Clone, Copy, Debug)]
@@ -84,8 +84,11 @@ impl DiskState {
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         for (number, mut inode) in inodes.into_iter().filter(|(number, _)| named.contains(number)) {
             inode.now = inode.durable.clone();
-            inode.blocks.clear();
-            inode.allocate(0, inode.now.len() as u64);
+            // A hole stays a hole, unless the crash has brought its data back.
+            let blocks = (0..).zip(inode.now.chunks(BLOCK_BYTES as usize));
+            let used =
+                blocks.filter(|(block, bytes)| inode.blocks.contains(block) || bytes.iter().any(|byte| *byte != 0));
+            inode.blocks = used.map(|(block, _)| block).collect();
             self.inodes.insert(number, inode);
         }
         // The name of a file may survive although none of its bytes was durable.

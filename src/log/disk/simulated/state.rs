@@ -290,7 +290,7 @@ impl DiskState {
         let Some(capacity) = self.capacity else { return Ok(()) };
         let have = self.inodes.get(&inode).map(|inode| &inode.blocks);
         let more = blocks(offset, bytes).filter(|block| !have.is_some_and(|blocks| blocks.contains(block))).count();
-        if self.used_bytes() + more as u64 * BLOCK_BYTES > capacity { Err(self.no_space()) } else { Ok(()) }
+        if more > 0 && self.used_bytes() + more as u64 * BLOCK_BYTES > capacity { Err(self.no_space()) } else { Ok(()) }
     }
 
     /// ENOSPC if the name is new and no block is free for it.
