@@ -396,6 +396,11 @@ impl Nemesis {
         waiting.filter(|fault| !self.happened.contains_key(fault)).collect()
     }
 
+    /// Repeated tries of other kinds must not keep the missed kinds from happening.
+    pub fn keep_only_missed(&mut self) {
+        self.plan.retain(|(_, fault)| !self.happened.contains_key(fault));
+    }
+
     /// End all faults, except that wall clocks stay wrong.
     pub fn heal(&mut self, on: &mut Targets) {
         self.undo.clear();

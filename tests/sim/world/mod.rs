@@ -269,6 +269,7 @@ impl World {
         }
         // Give faults that could not happen yet, and a cluster that has answered too little, some more time.
         while self.void().is_some() && os::now_ms() < self.safety_ms + MORE_MS {
+            self.nemesis.keep_only_missed();
             self.tick(true)?;
         }
         self.nemesis.heal(&mut Targets {
