@@ -3,7 +3,7 @@
 use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::{local_path, local_target, our_mounts};
+use crate::machine::mounted_path::{local_path, local_target, origin_at, our_mounts};
 use crate::proxy::Failure;
 use rustix::fs::{FileType, Statx};
 use std::fmt::Display;
@@ -73,13 +73,18 @@ pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<I
     match tree.real_path(link).await {
         Ok(real) => inode(tree, &real).await,
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
-        Err(_) => Ok(outside_target(tree, link).await.and_then(mounted_inode)),
+        Err(_) => Ok(outside_target(tree, link).await.and_then(|file| mounted_inode(tree, file))),
     }
 }
 
-/// `None`: the file is on no mount of keelfs.
-pub fn mounted_inode(file: Statx) -> Option<Ino> {
-    our_mounts().any(|mount| u64::from(mount.id) == file.stx_mnt_id).then_some(Ino(file.stx_ino))
+/// `None`: the file is on no mount of this tree. A mount that does not tell its cluster may show this tree.
+pub fn mounted_inode(tree: &Client, file: Statx) -> Option<Ino> {
+    let mount = our_mounts().find(|mount| u64::from(mount.id) == file.stx_mnt_id)?;
+    let cluster = tree.proxy.nodes().cluster();
+    // Another mount may cover this one.
+    let origin = origin_at(mount.path).filter(|origin| origin.device == Some(mount.device));
+    let is_foreign = !cluster.is_nil() && origin.is_some_and(|origin| origin.cluster != cluster.as_u128());
+    (!is_foreign).then_some(Ino(file.stx_ino))
 }
 
 /// `None`: the path leads nowhere.

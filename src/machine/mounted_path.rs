@@ -156,7 +156,7 @@ pub fn our_mounts() -> impl Iterator<Item = MountInfo> {
     mounts().filter(MountInfo::is_ours)
 }
 
-fn origin_at(path: PathBuf) -> Option<Origin> {
+pub fn origin_at(path: PathBuf) -> Option<Origin> {
     within(ORIGIN_TIME, move || read_origin(|value| getxattr(path, Origin::ATTRIBUTE, value)))?
 }
 

@@ -155,7 +155,7 @@ impl Copier<'_> {
             return Ok(());
         };
         let inode = Some(Ino(file.ino));
-        let is_mounted = |path| local_target(path).and_then(paths::mounted_inode) == inode;
+        let is_mounted = |path| local_target(path).and_then(|file| paths::mounted_inode(self.tree, file)) == inode;
         let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
         let is_same = match (link, to) {
             (Endpoint::Tree(link), Endpoint::Local(to)) if is_mounted(to) => {

@@ -68,6 +68,11 @@ ln -s to-directory/f mnt1/through
 refused 'same file' keelfs mv mnt1/through mnt1/private/f
 refused 'same file' keelfs cp -r mnt1/through :/private/f
 refused 'same file' keelfs cp -r :/through mnt1/private/f
+# An equal inode number in another cluster is another file.
+touch other/mnt/twin{1..20}
+ln -s "$(find "$PWD/other/mnt" -type f -inum "$(stat -c %i mnt1/private/f)")" mnt1/to-twin
+ln mnt1/private/f mnt1/twin
+keelfs mv mnt1/to-twin mnt1/twin
 touch local-file
 ln -s "$PWD/local-file" mnt1/to-local
 refused 'same file' keelfs cp -r :/to-local local-file
