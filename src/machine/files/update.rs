@@ -199,8 +199,11 @@ impl Update {
         if !is_short(output) || !has_word(output, name) || old.is_empty() {
             return false;
         }
-        // Source files often name themselves in a comment. But a name such as `state` may be a key of the content.
-        if (is_short(old) || self.path.extension().is_none()) && has_word(old, name) {
+        // Source files often name themselves in a comment. But a name such as `state` may be a key of the content, and
+        // a message does not quote the name as JSON does.
+        let quoted = [name, b"\""].concat();
+        let is_quoted = output.windows(quoted.len()).any(|part| part == quoted);
+        if (is_short(old) || self.path.extension().is_none() || is_quoted) && has_word(old, name) {
             return false;
         }
         let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
