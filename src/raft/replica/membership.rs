@@ -211,7 +211,8 @@ impl Replica {
     async fn change_voters(&self, view: &MembershipView, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
         let horizon = if voters.is_disjoint(&view.witnesses) { None } else { Some(self.hold_horizon(&voters).await?) };
         // A node may have failed during a transfer of leadership, or during the wait for the horizon.
-        self.fresh_view().await?.must_live(&voters, "this change")?;
+        let must_live = |view: &MembershipView| view.must_live(&voters, "this change");
+        must_live(&self.fresh_view_when(|view| must_live(view).is_ok()).await?)?;
         let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
         let (raft, checked) = (self.raft.clone(), view.entry);
         // A task of its own makes both steps even if the caller is cancelled.
@@ -226,12 +227,17 @@ impl Replica {
 
     /// The leader's view. Only members that have responded since this call count as alive.
     async fn fresh_view(&self) -> Result<MembershipView, TryError> {
+        // A new leader may have a response before it knows how far the member's log reaches.
+        self.fresh_view_when(|view| view.nodes.keys().all(|node| view.can_follow(*node))).await
+    }
+
+    /// The same, without waiting for more responses than the caller needs.
+    async fn fresh_view_when(&self, suffices: impl Fn(&MembershipView) -> bool) -> Result<MembershipView, TryError> {
         let (begun, patience) = (Instant::now(), self.silence_max / 2);
         loop {
             self.leading()?;
             let view = self.view(begun.elapsed());
-            // A new leader may have a response before it knows how far the member's log reaches.
-            if view.nodes.keys().all(|node| view.can_follow(*node)) || begun.elapsed() >= patience {
+            if suffices(&view) || begun.elapsed() >= patience {
                 return Ok(view);
             }
             tokio::time::sleep(ASK_EVERY).await;
