@@ -237,9 +237,15 @@ kill_mounts_of_containers() {
 recover_below_containers() {
     on keel2 dd if=/usr/bin/bash of=/srv/shared/precious conv=fsync status=none
     on keel2 keelfs check >replicas
-    lose_majority
+    lose_majority repeat_backup_job
     await_printed keel2 worked 2
     await_printed web worked 2
+}
+
+# The job has failed with the mount of the old cluster. keelfs reports a job, and leaves the restart to its owner.
+repeat_backup_job() {
+    await "status names the job" prints 'systemctl restart backup.service' keel2 keelfs status
+    on keel3 systemctl restart backup.service
 }
 
 check_containers_end() {

@@ -22,13 +22,14 @@ prints() {
     grep --quiet --extended-regexp -- "$1" said || ! cat said
 }
 
-# follow_doctor MACHINE FINDING: runs the command that `doctor` recommends for the finding, which must then disappear.
+# follow_doctor MACHINE FINDING [COMMAND…]: runs what `doctor` recommends for the finding, and then the command. No finding may remain.
 follow_doctor() {
     local command
     await "doctor finds on $1: $2" prints "$2" "$1" keelfs doctor
     command=$(grep -A 1 -m 1 "$2" said | sed -n '2s/[^`]*`\([^`]*\)`.*/\1/p')
     echo "$1: $command"
     on "$1" sh -c "$command" >>installation
+    "${@:3}"
     await "doctor is content with $1" is_content "$1"
 }
 
@@ -241,6 +242,7 @@ lose_authority() {
     stop_writer
 }
 
+# lose_majority [COMMAND…]: the command runs when keel3 has joined the new cluster.
 lose_majority() {
     lose keel1
     lose keel3
@@ -250,7 +252,7 @@ lose_majority() {
     if prints 'start the node there' keel3 keelfs doctor >/dev/null; then
         violation "doctor advises to start the nodes of the old cluster"
     fi
-    follow_doctor keel3 'the node does not run'
+    follow_doctor keel3 'the node does not run' "$@"
     check_cluster keel2 keel3 web
 }
 
