@@ -200,10 +200,10 @@ impl Update {
             return false;
         }
         // Source files often name themselves in a comment. But a name such as `state` may be a key of the content, and
-        // a message does not quote the name as JSON does.
-        let quoted = [name, b"\""].concat();
-        let is_quoted = output.windows(quoted.len()).any(|part| part == quoted);
-        if (is_short(old) || self.path.extension().is_none() || is_quoted) && has_word(old, name) {
+        // `jq -c` joins all lines.
+        let is_json = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
+        let stays_json = is_json(output) && is_json(old);
+        if (is_short(old) || self.path.extension().is_none() || stays_json) && has_word(old, name) {
             return false;
         }
         let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);

@@ -115,6 +115,7 @@ env -C mnt1 keelfs update 'my list' -- echo 'my list'
 keelfs update 'mnt1/my list' -- sed 's/^/# /' 'mnt1/my list'
 printf '%s\n' '// main.c' 1 2 3 >mnt1/main.c
 refused 'only a message' keelfs update mnt1/main.c -- wc mnt1/main.c
-printf '%s\n' '{' '"name": "app.json",' '"port": 80' '}' >mnt1/app.json
+refused 'only a message' keelfs update mnt1/main.c -- ls -Q mnt1/main.c
+printf '%s\n' '{' '"help": "see app.json first",' '"port": 80' '}' >mnt1/app.json
 keelfs update mnt1/app.json -- python3 -m json.tool --compact mnt1/app.json
-is '{"name":"app.json","port":80}' cat mnt1/app.json
+is '{"help":"see app.json first","port":80}' cat mnt1/app.json
