@@ -164,9 +164,14 @@ check_fate() {
 check_restart() {
     if [ "$2" = innocent ]; then
         violation "$1 was restarted, although it has lost nothing"
-    elif [ ! -e "$1/crashed" ]; then
+    elif ! has_crashed "$1"; then
         await "status names $1 as ${labels[$1]}" prints "${1%/*}.*${labels[$1]}|${labels[$1]}.*${1%/*}" "$(observer)" keelfs status
     fi
+}
+
+# has_crashed SERVICE: since the last check. PostgreSQL aborts if it commits on a dead mount before keelfs has ended it.
+has_crashed() {
+    [[ -e $1/crashed || $(tail -n "+$((${known_errors[$1]} + 1))" "$1/errors") == *PANIC:* ]]
 }
 
 # reader_of SERVICE: the cache of the service's own mount could hide a loss. But no other machine can open a database that is in use.
