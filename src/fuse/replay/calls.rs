@@ -81,8 +81,11 @@ fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
 
 fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     let reach = |path: &[u8], flags| openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT);
-    if reach(PROBE.as_bytes(), ONLY_PATH).err().map(Errno::raw_os_error) != Some(PROBE_ERROR) {
-        return Err(Errno::from_raw_os_error(NOT_THE_MOUNT));
+    match reach(PROBE.as_bytes(), ONLY_PATH) {
+        Err(error) if error.raw_os_error() == PROBE_ERROR => {}
+        // Before the lookup, the kernel may need the attributes of the root from the cluster.
+        Err(Errno::TIMEDOUT) => return Err(Errno::TIMEDOUT),
+        _ => return Err(Errno::from_raw_os_error(NOT_THE_MOUNT)),
     }
     let directory = |at: &At| reach(&at.directory, ONLY_PATH | OFlags::DIRECTORY);
     let set_times = |path, access| {

@@ -46,8 +46,10 @@ pub struct Follower {
 
 /// Why an event was not raised.
 enum Missed {
-    /// The tree has changed meanwhile, or the cluster or the process has failed.
+    /// The tree has changed meanwhile.
     ForNow,
+    /// The cluster or the process has failed.
+    Unanswered,
     /// This mount cannot raise it.
     ForGood,
 }
@@ -146,7 +148,7 @@ impl Follower {
         // The tree may change between a plan and its steps, as during `rm -r`.
         for is_last_try in [false, false, true] {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
-            if !matches!(self.execute(steps).await, Err(Missed::ForNow)) {
+            if !matches!(self.execute(steps).await, Err(Missed::ForNow | Missed::Unanswered)) {
                 // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
                 let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
                 self.mounted.kernel.notifier().prune(deleted.as_slice());
@@ -181,7 +183,7 @@ impl Follower {
         for ino in [root].into_iter().chain(others) {
             let Ok(step) = self.planner().rescan(ino, below).await else { return false };
             // If the inode has moved meanwhile, that has its own event.
-            if self.execute(Vec::from_iter(step)).await.is_err() && self.process.is_none() {
+            if let Err(Missed::Unanswered) = self.execute(Vec::from_iter(step)).await {
                 return false;
             }
         }
@@ -212,11 +214,12 @@ impl Follower {
                 }
                 // Another file system is mounted there, or the file is being executed.
                 Ok(libc::EXDEV | libc::EBUSY | libc::ETXTBSY) => return Err(Missed::ForGood),
+                Ok(libc::ETIMEDOUT) => return Err(Missed::Unanswered),
                 Ok(_) => return Err(Missed::ForNow),
                 Err(why) => {
                     self.warn(&format!("the replay process has failed, and is started again: {why}"));
                     self.stop_process().await;
-                    return Err(Missed::ForNow);
+                    return Err(Missed::Unanswered);
                 }
             }
         }

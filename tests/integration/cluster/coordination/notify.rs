@@ -233,6 +233,21 @@ fn a_replay_process_that_hangs_is_replaced() {
 }
 
 #[test]
+fn an_event_survives_an_outage_between_its_plan_and_its_replay() {
+    let Some(pair) = Pair::start("/", "--tls=cluster/keys/client -onotify,consistency=quorum") else { return };
+    let mut watches = Watches::of(&pair.point, &["."]);
+    pair.delayed(|| {
+        std::thread::sleep(Duration::from_secs(1));
+        pair.cluster.signal(1, "STOP");
+    });
+    // Longer than a request of the replay process waits.
+    std::thread::sleep(Duration::from_secs(4));
+    pair.cluster.signal(1, "CONT");
+    let is_news = |event: &String| event == ". CREATE first" || event == ". ATTRIB";
+    wait_for("the event or its substitute", || watches.read().iter().any(is_news).then_some(()));
+}
+
+#[test]
 fn a_replay_changes_nothing_in_the_tree() {
     let Some(pair) = Pair::plain() else { return };
     pair.delayed(|| {
