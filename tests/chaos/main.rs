@@ -330,7 +330,7 @@ impl Totals {
             took.as_secs_f64()
         );
         for (seed, name) in &self.bad_seeds {
-            println!("chaos: to repeat: tests/run/chaos --runs 1 --nemesis {name} --seed {seed}");
+            println!("chaos: to repeat, keep the other options: --runs 1 --nemesis {name} --seed {seed}");
         }
     }
 }
