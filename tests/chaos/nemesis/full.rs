@@ -3,6 +3,8 @@
 use super::storage::NOTICE_LIMIT;
 use super::{Context, Episode};
 use crate::host;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// More than a node with a full disk can store in the rest of its segment and in its reserve.
 const TOO_MUCH_MIB: u64 = 400;
@@ -24,8 +26,17 @@ fn fill(context: &mut Context, nodes: &[u64]) -> Episode {
     nodes.iter().try_for_each(|node| context.cluster.node(*node).disk.fill())?;
     let writer = context.nodes_but(nodes, 1)[0];
     let file = context.cluster.node(writer).mount.join("filler").display().to_string();
-    write(&file, 80)?;
-    let full = context.cluster.full();
+    let writing = std::thread::spawn({
+        let file = file.clone();
+        move || write(&file, 80)
+    });
+    // A node can free dead data, and is then full only for a while.
+    let mut full = BTreeSet::new();
+    while !writing.is_finished() {
+        std::thread::sleep(Duration::from_millis(100));
+        full.extend(context.cluster.full());
+    }
+    writing.join().expect("no panic")?;
     let leader = context.cluster.leader();
     expect_running(context, nodes)?;
     nodes.iter().for_each(|node| context.cluster.node(*node).disk.empty());
