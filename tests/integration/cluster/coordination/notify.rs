@@ -237,6 +237,7 @@ fn an_event_survives_an_outage_between_its_plan_and_its_replay() {
     let Some(pair) = Pair::start("/", "--tls=cluster/keys/client -onotify,consistency=quorum") else { return };
     let mut watches = Watches::of(&pair.point, &["."]);
     pair.delayed(|| {
+        // Meanwhile, the mount plans the event of the directory `first`, which `delayed` has created.
         std::thread::sleep(Duration::from_secs(1));
         pair.cluster.signal(1, "STOP");
     });
