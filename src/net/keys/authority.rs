@@ -198,8 +198,11 @@ pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> 
     Ok(Issued { is_revoked: authority.ledger()?.is_revoked(&subject.serial), role: subject.role, limit: subject.limit })
 }
 
+/// Decision: not the stronger P-384, which rcgen prefers. Its signatures are so slow in ring that handshakes time out
+/// on busy nodes. The key exchange, which protects recorded traffic, is left to rustls.
 fn generate() -> Result<KeyPair> {
-    KeyPair::generate().map_err(|why| KeysError::new(format!("cannot generate a key: {why}")))
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map_err(|why| KeysError::new(format!("cannot generate a key: {why}")))
 }
 
 /// All authorities have the same name; their keys tell them apart.

@@ -273,6 +273,11 @@ fn nodes_that_accept_different_keys_are_reported() {
 }
 
 #[test]
+fn new_keys_use_the_curve_p256() {
+    script(&Cluster::start(1, []), include_str!("keys/curve.sh"));
+}
+
+#[test]
 fn all_keys_of_a_file_are_revoked_or_none() {
     script(&Cluster::start(1, []), include_str!("keys/revoke-several.sh"));
 }
