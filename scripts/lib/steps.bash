@@ -58,7 +58,7 @@ end_steps() {
             [ "$ended" = 0 ] && ended= || ended="  FAILED, exit code $ended"
             printf '%-14s %8s %8s%s\n' "$name" "$begun" "$took" "$ended" >&2
             # The cause may stand thousands of lines above.
-            [ -z "$ended" ] || grep -a -m 5 -A 4 ' panicked at ' "$step_logs/$name" | cut -c 1-300 >&2 || true
+            [ -z "$ended" ] || grep -a -m 5 -A 12 ' panicked at ' "$step_logs/$name" | cut -c 1-300 >&2 || true
         else
             printf '%-14s did not finish\n' "$name" >&2
         fi

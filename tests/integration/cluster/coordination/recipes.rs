@@ -48,7 +48,7 @@ fn the_recipes_work_while_the_leader_is_killed_and_a_machine_is_cut_off() {
         let backends: String = on.iter().map(|machine| format!("keel{machine}:8080\n")).collect();
         for machine in on {
             let loaded = || shared(&format!("loaded-keel{machine}")) == format!("pem {number}\nkey {number}\n");
-            wait_for(&format!("a reload on machine {machine}"), || loaded().then_some(()));
+            wait_for(&format!("certificate {number} on machine {machine} of {on:?}"), || loaded().then_some(()));
             wait_for(&format!("{backends}on machine {machine}"), || {
                 (machines.run(*machine, "cat /run/backends").stdout == backends).then_some(())
             });
