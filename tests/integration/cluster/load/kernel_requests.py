@@ -10,11 +10,14 @@ import re
 import subprocess
 import sys
 import tarfile
+import time
 from collections.abc import Callable
 from http.client import HTTPConnection
 from pathlib import Path
 
 FILES = 200
+# QUIET_TIME of src/fuse/kernel_cache/names/policy.rs
+QUIET_SECONDS = 1
 
 
 def requests() -> int:
@@ -86,6 +89,8 @@ def a_cached_name_becomes_an_index() -> None:
 
 if __name__ == "__main__":
     count(untar, 7 * FILES, 14 * FILES)
+    # The first job makes the mount borrow. For this time afterwards, one name of each path stays uncached.
+    time.sleep(QUIET_SECONDS)
     count(serve_pages, 10, 200)
     count(update_table, 400, 600)
     count(rename_and_remove, 400, 1500)
