@@ -29,8 +29,8 @@ use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Pur
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -118,6 +118,7 @@ struct Running {
     replica: Replica,
     server: tokio::task::JoinHandle<()>,
     stop: CancellationToken,
+    disk: Weak<dyn Disk>,
 }
 
 struct Serve(Replica, Arc<AtomicBool>);
@@ -207,7 +208,7 @@ impl Cluster {
         let options = Options { segment_bytes: self.segment_bytes, ..Options::default() };
         let start = Start { incarnation: self.incarnation, log_end: u64::MAX, ..Start::default() };
         let asks = Identity { cluster: cluster_id(), node: Some(id), start, keys: None };
-        let log = open_log(&asks, disk, options, &addresses).await.unwrap();
+        let log = open_log(&asks, disk.clone(), options, &addresses).await.unwrap();
         let log_end = log.state().last.map_or(0, |id| id.index);
         let own = Identity { start: Start { run: self.incarnation, log_end, ..start }, ..asks };
         let replica = Replica::start_tuned(own.clone(), log, addresses, TIMING, self.tuning).await.unwrap();
@@ -219,14 +220,17 @@ impl Cluster {
             Arc::new(Serve(replica.clone(), node.is_old.clone())),
             stop.clone(),
         ));
-        node.running = Some(Running { replica, server, stop });
+        node.running = Some(Running { replica, server, stop, disk: Arc::downgrade(&disk) });
     }
 
+    /// As when a process ends, nothing writes to the node's disk afterwards. The test must hold no clone of the replica.
     async fn stop(&mut self, id: NodeId) {
-        let Running { replica, server, stop } = self.nodes[id as usize - 1].running.take().unwrap();
+        let Running { replica, server, stop, disk } = self.nodes[id as usize - 1].running.take().unwrap();
         stop.cancel();
         server.await.unwrap();
         replica.shutdown().await;
+        drop(replica);
+        until("the stopped node has closed its log", || disk.strong_count() == 0).await;
     }
 
     fn replica(&self, id: NodeId) -> Replica {

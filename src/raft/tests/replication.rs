@@ -39,8 +39,8 @@ async fn a_node_that_missed_purged_entries_gets_a_snapshot() {
     assert!(fetch_body(&back.parts, LogIndex(1)).await.is_err());
 
     // The installed state survives a restart.
-    cluster.stop(first).await;
     drop(back);
+    cluster.stop(first).await;
     cluster.boot(first).await;
     cluster.put("last", body(9, 10)).await;
     cluster.agree().await;
@@ -238,6 +238,7 @@ async fn an_install_that_breaks_at_any_step_leaves_the_old_state() {
         let progress = send_snapshot(&replica, leader, (meta.clone(), items.clone()), steps).await;
         assert_eq!(matches!(progress, Progress::Failed { .. }), steps == 3, "{progress:?}");
         assert_eq!((*replica.applied().borrow(), replica.status().snapshot), (old, 0));
+        drop(replica);
         cluster.stop(lagging).await;
     }
     for id in 1..=3 {

@@ -170,11 +170,11 @@ async fn damaged_entries_that_a_snapshot_covers_are_purged() {
     let status = follower.status();
     let covered = status.snapshot - 1;
     assert!(status.purged < covered, "the log keeps some entries before the snapshot: {status:?}");
+    drop(follower);
     // No other node can repair it.
     for id in [1, 3, 2] {
         cluster.stop(id).await;
     }
-    drop(follower);
     let log = Log::open(cluster.log_of(2)).unwrap();
     let command = log.entries(covered, covered + 1, 1, false).unwrap().remove(0).command;
     drop(log);

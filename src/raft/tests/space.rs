@@ -156,8 +156,8 @@ async fn a_full_majority_refuses_new_data_and_a_full_minority_lags_behind() {
     }
     let ahead = cluster.leader().await.state().applied();
     assert!(full.state().applied() < ahead, "it accepted 6 MiB");
-    cluster.stop(leader).await;
     drop(full);
+    cluster.stop(leader).await;
     cluster.boot(leader).await;
     assert!(cluster.replica(leader).status().storage_full, "it starts with a full disk");
     cluster.disk(leader).set_capacity(Some(32 * MIB));

@@ -12,15 +12,15 @@ async fn expect_election(cluster: &Cluster, term: u64) {
 async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() {
     let mut cluster = Cluster::start(3).await;
     cluster.set_election_timeouts(false).await;
-    let first = cluster.leader().await;
-    let term = first.status().term;
-    first.raft.runtime_config().heartbeat(false);
+    let first = cluster.leader().await.id();
+    let term = cluster.replica(first).status().term;
+    cluster.replica(first).raft.runtime_config().heartbeat(false);
     tokio::time::sleep(3 * TIMING.election_max).await;
     assert!(cluster.running().iter().all(|replica| replica.status().term == term));
 
-    cluster.stop(first.id()).await;
+    cluster.stop(first).await;
     expect_election(&cluster, term).await;
-    cluster.boot(first.id()).await;
+    cluster.boot(first).await;
     cluster.put("between", body(1, 10)).await;
     cluster.agree().await;
 
