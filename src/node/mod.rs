@@ -101,7 +101,7 @@ impl NodeOptions {
 pub struct Claim {
     directory: DataDirectory,
     options: NodeOptions,
-    lock: DirectoryLock,
+    lock: Arc<DirectoryLock>,
     address: SocketAddr,
     listener: TcpListener,
     cs733: Option<TcpListener>,
@@ -123,7 +123,7 @@ pub struct Node {
     /// Stops the listener.
     back: CancellationToken,
     tasks: TaskTracker,
-    _lock: DirectoryLock,
+    _lock: Arc<DirectoryLock>,
 }
 
 impl Claim {
@@ -135,7 +135,7 @@ impl Claim {
         superseded::check(&directory.path)?;
         check_keys(options.keys.as_ref())?;
         raise_open_files_limit();
-        let lock = DirectoryLock::acquire(&directory.path)?;
+        let lock = Arc::new(DirectoryLock::acquire(&directory.path)?);
         let (address, listener) = listen(&mut directory, &options).await?;
         let cs733 = match options.cs733_listen {
             Some(address) => Some(bind(address, false, "the cs733 protocol", &directory).await?),
@@ -154,6 +154,11 @@ impl Claim {
 
     pub fn with_rewriting(self, rewriting: Rewriting) -> Claim {
         Claim { rewriting, ..self }
+    }
+
+    /// Keep the directory locked until the process ends. The log's writer and the writer of a snapshot outlive the node.
+    pub(crate) fn lock_until_exit(&self) {
+        std::mem::forget(self.lock.clone());
     }
 
     /// Cancelled when the node begins to stop.
@@ -347,7 +352,7 @@ impl Node {
     }
 
     /// Recall what mounts have borrowed, stop the front ends, end the sessions, stop Raft, close the listener. Each step
-    /// has a time limit.
+    /// has a time limit. The log stays open, and may be written, until the runtime ends.
     pub async fn stop(&mut self) {
         // First, because the expiry task advances the time by which a holder counts as silent.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;

@@ -50,6 +50,7 @@ pub fn run_node(
         let is_ready = Arc::new(AtomicBool::new(false));
         reload_on_sighup(options.keys.clone(), is_ready.clone())?;
         let claim = Claim::new(options).await?.with_rewriting(rewriting);
+        claim.lock_until_exit();
         if let Some(mount) = mount {
             let started = Arc::new(Notify::new());
             tokio::spawn(mount.keep(started.clone(), claim.stopping()));

@@ -34,3 +34,8 @@ fn an_interrupted_wait_leaves_no_lock() {
 fn a_slow_link_is_not_taken_for_a_lagging_node() {
     script(&Cluster::start(1, []), include_str!("link.sh"));
 }
+
+#[test]
+fn a_node_keeps_its_directory_locked_until_its_process_ends() {
+    script(&Cluster::start(1, []), include_str!("exit.sh"));
+}
