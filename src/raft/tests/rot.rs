@@ -167,21 +167,22 @@ async fn damaged_entries_that_a_snapshot_covers_are_purged() {
     }
     let follower = cluster.replica(2);
     until("there is a snapshot", || follower.status().snapshot > 0).await;
-    let status = follower.status();
-    let covered = status.snapshot - 1;
-    assert!(status.purged < covered, "the log keeps some entries before the snapshot: {status:?}");
     drop(follower);
     // No other node can repair it.
     for id in [1, 3, 2] {
         cluster.stop(id).await;
     }
     let log = Log::open(cluster.log_of(2)).unwrap();
+    // The node may have written another snapshot while it stopped.
+    let snapshot = log.newest_snapshot().unwrap().unwrap().last.index;
+    let covered = snapshot - 1;
+    assert!(log.entry_id(covered).is_some(), "the log keeps some entries before the snapshot");
     let command = log.entries(covered, covered + 1, 1, false).unwrap().remove(0).command;
     drop(log);
     cluster.rot(2, &command);
     cluster.boot(2).await;
     let back = cluster.replica(2);
-    until("what the snapshot covers is purged", || back.status().purged == status.snapshot).await;
+    until("what the snapshot covers is purged", || back.status().purged >= snapshot).await;
     drop(back);
     for id in [1, 3] {
         cluster.boot(id).await;
