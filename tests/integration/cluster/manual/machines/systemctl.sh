@@ -5,8 +5,9 @@ setting() {
     sed -n "s/^$1=//p" /usr/lib/systemd/system/keelfs.service
 }
 
+# The last thread releases the lock of the data directory.
 is_running() {
-    [ -e "/proc/$MAINPID/exe" ]
+    grep -qs '^State:.[^Z]' "/proc/$MAINPID"/task/*/status
 }
 
 stop() {
