@@ -157,6 +157,7 @@ impl Claim {
     }
 
     /// Keep the directory locked until the process ends. The log's writer and the writer of a snapshot outlive the node.
+    #[expect(clippy::mem_forget, reason = "the kernel releases the lock after the last thread")]
     pub(crate) fn lock_until_exit(&self) {
         std::mem::forget(self.lock.clone());
     }
