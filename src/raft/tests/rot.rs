@@ -180,9 +180,11 @@ async fn damaged_entries_that_a_snapshot_covers_are_purged() {
     let command = log.entries(covered, covered + 1, 1, false).unwrap().remove(0).command;
     drop(log);
     cluster.rot(2, &command);
+    // A new snapshot would purge the damaged entry too.
+    cluster.tuning = Tuning { snapshot_after_bytes: 1 << 30, ..TUNING };
     cluster.boot(2).await;
     let back = cluster.replica(2);
-    until("what the snapshot covers is purged", || back.status().purged >= snapshot).await;
+    until("what the snapshot covers is purged", || back.status().purged == snapshot).await;
     drop(back);
     for id in [1, 3] {
         cluster.boot(id).await;
