@@ -101,9 +101,6 @@ fn the_tour_prints_what_its_page_shows() {
 
 #[test]
 fn the_cs733_protocol_responds_as_its_page_shows() {
-    if lacks("nc") {
-        return;
-    }
     expect_the_shown_output("docs/cs733.md", "");
 }
 
