@@ -1,6 +1,6 @@
-//! The links of the manual lead somewhere, and its lists of pages and commands are complete.
+//! The links of the manual lead somewhere, and its lists of pages, commands and packages are complete.
 
-use super::{all_pages, page, pages, root};
+use super::{all_pages, examples, page, pages, root};
 use crate::common::process::run;
 use crate::common::{PATIENCE, keelfs};
 use std::fs;
@@ -68,6 +68,41 @@ fn the_reference_lists_each_command() {
     for command in commands.filter(|command| !command.is_empty()) {
         assert!(reference.contains(&format!("`keelfs {command}`")), "docs/commands.md lacks {command}");
     }
+}
+
+/// The programs that the scripts install for the tests, each with its package. A minimal Debian lacks them.
+fn further_programs() -> Vec<(String, String)> {
+    let scripts = page("scripts/test") + &page("scripts/check");
+    let declaration = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["need" | "need_unpacked", program, package] => Some((program.to_owned(), package.to_owned())),
+        _ => None,
+    };
+    scripts.lines().filter_map(declaration).collect()
+}
+
+/// Whether a command of this shell text begins with the program.
+fn calls(text: &str, program: &str) -> bool {
+    let mut commands = text.split(['\n', '|', '&', ';', '(', '$']);
+    commands.any(|command| command.split_whitespace().next() == Some(program))
+}
+
+#[test]
+fn a_page_names_the_package_before_it_calls_a_further_program() {
+    let programs = further_programs();
+    assert!(programs.contains(&("setfattr".to_owned(), "attr".to_owned())), "{programs:?}");
+    let mut unnamed = Vec::new();
+    for name in pages() {
+        let text = page(&name);
+        for example in ["sh", "bash", "console"].into_iter().flat_map(|language| examples(&text, language)) {
+            let (earlier, _) = text.split_once(&example.text).expect("the example");
+            for (program, package) in &programs {
+                if calls(&example.text, program) && !earlier.contains(&format!("`{package}`")) {
+                    unnamed.push(format!("{name}: {program} needs the package `{package}`"));
+                }
+            }
+        }
+    }
+    assert!(unnamed.is_empty(), "{unnamed:#?}");
 }
 
 #[test]
