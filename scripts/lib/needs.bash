@@ -24,6 +24,7 @@ source "$root/scripts/lib/capacity.bash"
 export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$(build_jobs)}
 may_install=yes
 packages=()
+declared_programs=()
 rust_version_min=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 # Without the last option, AppArmor forbids mounts in a container.
 container_options="--device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined"
@@ -33,8 +34,9 @@ is_at_least() {
     [ "$(printf '%s\n' "$1" "$2" | sort -V | sed -n 1p)" = "$2" ]
 }
 
-# need PROGRAM PACKAGE: adds the Debian package to the list if the program is missing.
+# need PROGRAM PACKAGE: declares the program, and adds its Debian package to the list if the program is missing.
 need() {
+    declared_programs+=("$1")
     command -v "$1" >/dev/null || packages+=("$2")
 }
 
@@ -44,11 +46,16 @@ need_build_tools() {
     cc -E -include stdio.h - </dev/null &>/dev/null || packages+=(build-essential)
     need_certificates
     find_rust && return
-    command -v rustup >/dev/null || need curl curl
+    need_rust_installer
     # In this case, install_needed ends the script before have_cargo can say it.
     if [ "$may_install" = no ] && [ ${#packages[@]} -gt 0 ]; then
         say "$(rust_advice)"
     fi
+}
+
+# This does not declare curl, because a machine that has Rust does not get it.
+need_rust_installer() {
+    command -v rustup >/dev/null || command -v curl >/dev/null || packages+=(curl)
 }
 
 # curl, rustup and cargo cannot download without certificates. Debian's packages of these programs only recommend them.
@@ -149,7 +156,7 @@ have_cargo() {
     find_rust && return
     [ "$may_install" = yes ] || die "$(rust_advice)"
     need_certificates
-    command -v rustup >/dev/null || need curl curl
+    need_rust_installer
     install_needed
     say "$(rust_problem); installing Rust with: $(rust_installer)"
     (eval "$(rust_installer)") >&2 || die "cannot install Rust (the reason is above); $(rust_advice)"

@@ -11,6 +11,8 @@ const START: &[&str] = &["scripts/cluster", "start"];
 const BOTH_COMMANDS: &[&[&str]] = &[START, &["scripts/test"]];
 /// The scripts ask cargo for its version before they use it.
 const NEW_CARGO: &str = "[ \"$1\" != --version ] || exec echo cargo 1.1000.0";
+/// The scripts look for these too before they build.
+const COMPILERS: [(&str, &str); 2] = [("rustc", "echo rustc 1.1000.0"), ("cc", "true")];
 
 /// A directory whose programs take precedence, and that is the target directory of the build.
 struct StandIns(tempfile::TempDir);
@@ -18,7 +20,7 @@ struct StandIns(tempfile::TempDir);
 impl StandIns {
     fn new(programs: &[(&str, &str)]) -> StandIns {
         let directory = tempfile::tempdir().expect("a directory");
-        for (name, script) in programs {
+        for (name, script) in COMPILERS.iter().chain(programs) {
             let path = directory.path().join(name);
             fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
             let version = if *name == "cargo" { NEW_CARGO } else { "" };

@@ -66,14 +66,18 @@ follow_the_advice() {
 }
 
 mkdir -p "$HOME/bin" "$HOME/target/release"
-for program in bash cat chmod cp dirname env flock grep id ln ls mkdir mknod mktemp mount nproc readlink renice rm sed setpriv sh sleep \
-    sort tac tee touch tr uname wc basename realpath stat nice; do
-    ln -s "$(command -v $program)" "$HOME/bin/"
+read -ra programs <<<"$(grep -v '^#' tests/basic-programs.txt | cut -d ' ' -f 2- | xargs)"
+for program in "${programs[@]}"; do
+    if path=$(type -P "$program"); then
+        ln -s "$path" "$HOME/bin/"
+    else
+        mock "$program" true
+    fi
 done
 export PATH=$HOME/bin CARGO_TARGET_DIR=$HOME/target
 unset CARGO_HOME RUSTC RUSTUP_TOOLCHAIN
 
-mapfile -t programs < <(sed -n 's/^ *need\(_unpacked\)\? \([^ ]*\) .*/\2/p' scripts/cluster scripts/test)
+mapfile -t programs < <(sed -n 's/^ *need\(_unpacked\)\? \([a-z][^ ]*\) .*/\2/p' scripts/cluster scripts/test)
 for program in cc "${programs[@]}"; do
     mock "$program" true
 done
