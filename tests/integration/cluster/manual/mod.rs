@@ -123,7 +123,7 @@ fn locks_events_and_transactions_work_as_their_page_shows() {
 /// the shell. The `preparation` runs first, and must print nothing.
 fn expect_the_shown_output(name: &str, preparation: &str) {
     // In a user namespace, root lacks rights that the other pages use.
-    let maps_user = name == "README.md" && needs_user_namespace();
+    let maps_user = ["README.md", "docs/cs733.md"].contains(&name) && needs_user_namespace();
     if !maps_user && lacks("namespaces") {
         return;
     }
