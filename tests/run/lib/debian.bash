@@ -12,7 +12,7 @@ create_debian() {
     # The namespace takes the mounts of an interrupted debootstrap with it.
     for _ in 1 2; do
         rm -rf --one-file-system "$directory.new"
-        if unshare --mount timeout 30m debootstrap --variant=minbase ${contents:+"--include=$contents"} \
+        if unshare --mount timeout --foreground 30m debootstrap --variant=minbase ${contents:+"--include=$contents"} \
             "$release" "$directory.new" "$mirror" >"$directory.log" 2>&1; then
             mv "$directory.new" "$directory"
             return
