@@ -93,7 +93,6 @@ replace_unpacked() {
 
 # need_unpacked PROGRAM PACKAGE: like `need`, for a package whose installation would start a service.
 need_unpacked() {
-    declared_programs+=("$1")
     command -v "$1" >/dev/null || packages_to_unpack+=("$2")
 }
 
