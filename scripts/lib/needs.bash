@@ -29,6 +29,9 @@ rust_version_min=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 # Without the last option, AppArmor forbids mounts in a container.
 container_options="--device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined"
 
+# Without this file, fusermount3 mounts for an ordinary user, but cannot unmount. systemd creates it at the boot, so a chroot lacks it.
+link_mount_table="ln -s ../proc/self/mounts /etc/mtab"
+
 # is_at_least VERSION MINIMUM
 is_at_least() {
     [ "$(printf '%s\n' "$1" "$2" | sort -V | sed -n 1p)" = "$2" ]
@@ -224,6 +227,15 @@ have_fuse() {
     [ -e /dev/fuse ] || die "$(mount_problem)${1:+; $1}"
 }
 
+# Creates /etc/mtab if it is missing. If that fails, mount_problem gives the remedy.
+install_mount_table() {
+    [[ -e /dev/fuse && ! -e /etc/mtab && $may_install == yes ]] || return 0
+    local sudo=()
+    [ "$(id -u)" = 0 ] || sudo=(sudo)
+    say "creating /etc/mtab for fusermount3 with: $link_mount_table"
+    "${sudo[@]}" sh -c "$link_mount_table" || true
+}
+
 # Prints why this user cannot mount, and the remedy. Prints nothing if no obstacle is known.
 mount_problem() {
     # Root mounts by itself. Other users run fusermount3, which is set-user-ID, and so gets the capabilities of the bounding set.
@@ -241,5 +253,7 @@ mount_problem() {
         echo "this user has no access to /dev/fuse; as root, run: chmod 666 /dev/fuse; or start the container with: $container_options"
     elif ! (: <>/dev/fuse) 2>/dev/null; then
         echo "cannot open /dev/fuse; as root, run: modprobe fuse; or start the container with: $container_options"
+    elif [ "$(id -u)" != 0 ] && [ ! -e /etc/mtab ]; then
+        echo "/etc/mtab is missing, so fusermount3 cannot unmount; as root, run: $link_mount_table"
     fi
 }

@@ -158,6 +158,11 @@ fn a_machine_that_cannot_mount_is_refused_before_the_build() {
 }
 
 #[test]
+fn a_machine_that_has_never_booted_gets_the_table_of_mounts() {
+    first_start_as_root("no_mount_table", &[START]);
+}
+
+#[test]
 fn a_target_directory_of_another_user_is_refused() {
     first_start_as_root("target_of_root", BOTH_COMMANDS);
 }

@@ -141,6 +141,22 @@ device_of_root() {
     builds_with "$rust_version.0" without_capability dac_override "${command[@]}"
 }
 
+no_mount_table() {
+    mount -t tmpfs tmpfs /etc
+    as_user
+    refuses '/etc/mtab is missing' "$script" --no-install start --dir "$HOME/cluster"
+    builds_with "$rust_version.0" scripts/test --no-install
+    says 'will be skipped: /etc/mtab is missing'
+    builds_with "$rust_version.0" "${command[@]}"
+    grep ' /etc tmpfs ' /etc/mtab
+    rm /etc/mtab
+    builds_with "$rust_version.0" scripts/test
+    grep ' /etc tmpfs ' /etc/mtab
+    rm /etc/mtab
+    without sudo
+    refuses 'as root, run: ln -s ../proc/self/mounts /etc/mtab' "${command[@]}"
+}
+
 unprivileged_container() {
     refuses '--cap-add SYS_ADMIN' without_capability sys_admin "${command[@]}"
     as_user
