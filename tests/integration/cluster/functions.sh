@@ -106,6 +106,15 @@ mounted() {
     keelfs mount "$source" "$name" --background --log "$name.log" "$@"
 }
 
+# unmounted NAME: unmounts. `keelfs doctor` of another test opens each mount for a moment, so this waits while the mount is busy.
+unmounted() {
+    local error end=$((SECONDS + 60))
+    until error=$(keelfs umount "$1" 2>&1); do
+        [[ $error == *'a program uses it'* && $SECONDS -lt $end ]] || return 1
+        sleep 0.2
+    done
+}
+
 # served NAME OPTION…: starts a node, with the log NAME.log. Afterwards, $! is the node's process.
 served() {
     local name=$1

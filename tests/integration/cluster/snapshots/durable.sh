@@ -23,7 +23,7 @@ seq -f 'kept %g' 9999 >old
 cp old mnt1
 keelfs snapshot create s
 rm mnt1/old
-keelfs umount mnt1
+unmounted mnt1
 
 # The node restarts after enough entries and bytes for a purge of the log.
 mkdir many

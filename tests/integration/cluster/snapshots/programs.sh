@@ -59,6 +59,6 @@ for options in rw pages,notify,write-behind consistency=local consistency=quorum
     soon test ! -e "$old"
     soon refused Stale wc -l <&3
     exec 3<&-
-    keelfs umount "$mount"
+    unmounted "$mount"
 done
 keelfs check

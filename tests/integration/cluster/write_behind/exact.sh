@@ -59,7 +59,7 @@ says 'mount again' keelfs mount "$NODE1" other -o remount,write-behind
 refused 'consistency=strict' keelfs mount "$NODE1" other -o write-behind,consistency=local
 
 # The log shows that the mount did queue writes.
-keelfs umount other
+unmounted other
 keelfs cluster stop
 keelfs log cluster/node-1 --json >entries
 grep -q '"Changes".*"Append"' entries

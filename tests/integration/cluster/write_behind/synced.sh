@@ -20,7 +20,7 @@ python3 "$SOURCES/write_behind/copy_and_kill.py" "$(mount_process copy)"
 # Unmounting syncs too.
 mounted last "$NODE1" -o write-behind
 dd if=/dev/zero of=last/d/last bs=1k count=200
-keelfs umount last
+unmounted last
 
 for name in fsync dsync copy last; do
     is 204800 stat -c %s "mnt1/d/$name"

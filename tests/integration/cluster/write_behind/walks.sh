@@ -17,7 +17,7 @@ chown -R 33 behind/top/walked
 is '' find mnt1/top/walked ! -uid 33
 rm -r behind/top/walked
 is $'first\nneighbour' ls mnt1/top
-keelfs umount behind
+unmounted behind
 
 # Each line of the file `grants` lists the inodes that the mount has borrowed at once.
 keelfs cluster stop

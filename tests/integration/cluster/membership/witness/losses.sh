@@ -28,8 +28,8 @@ soon says healthy keelfs status
 crash b
 write_marked missed-by-b
 keelfs backup / --to saved.tar
-keelfs umount fresh
-keelfs umount mnt
+unmounted fresh
+unmounted mnt
 crash a
 refused 'has a majority with this node' keelfs recover --data disk-b/data --yes
 has_said 'stop the witness'

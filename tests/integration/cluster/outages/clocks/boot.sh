@@ -40,8 +40,8 @@ soon test -d beside/made
 soon test -d early/made
 
 # Only the clock of a mount is behind. Its own keys are old enough, but it refuses those of the node.
-keelfs umount early
-keelfs umount beside
+unmounted early
+unmounted beside
 kill "$SERVER"
 wait "$SERVER"
 set_clock -6y

@@ -63,7 +63,7 @@ unshare --mount bash -ec "
 "
 
 # `keelfs umount` ends the refusals.
-keelfs umount away
+unmounted away
 mount_again
 keelfs sync away
 
