@@ -93,10 +93,12 @@ pub enum Bug {
     FullNodeKeepsDeadBodies,
     /// In a folder of the form `unchanged`, a change does not renew the deadline.
     ChangedFileExpires,
+    /// A node that has applied the entries of an offered Raft snapshot acknowledges them before they are durable.
+    InstalledBeforeSync,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 41] = [
+    pub const ALL: [Bug; 42] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -138,6 +140,7 @@ impl Bug {
         Bug::LockedFileExpires,
         Bug::FullNodeKeepsDeadBodies,
         Bug::ChangedFileExpires,
+        Bug::InstalledBeforeSync,
     ];
 }
 

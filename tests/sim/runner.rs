@@ -104,6 +104,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::NoDedup => &["exactly once: an append was executed more than once"],
         Bug::AcknowledgeBeforeSync => &["durability: ", "votes: "],
         Bug::FullNodeKeepsDeadBodies => &["liveness: "],
+        Bug::InstalledBeforeSync => &["identity: "],
         Bug::VoteNotSynced => &["votes: "],
         Bug::WallClockExpiry | Bug::ExpiryWithoutRecheck => &["expired before "],
         Bug::UnorderedReaddir => &["a directory listing shows "],

@@ -22,7 +22,7 @@
 //! transfer starts again, but most of the bodies have arrived by then.
 
 use super::bodies::{Fetcher, all_missing};
-use crate::base::blocking::{blocking, compute, disk_full, io_error, is_full};
+use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::types::*;
 use crate::parts::Parts;
 use crate::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
@@ -87,6 +87,11 @@ impl Installer {
         let applied = parts.published.applied().0;
         if applied > 0 && begin.meta.last.index <= applied {
             let vote = accept(raft, begin.vote.into()).await?;
+            // The leader will count the snapshot's entries as stored here. But entries are applied before they are
+            // durable, and the response to a heartbeat does not wait for them either.
+            if !bugs::is_enabled(Bug::InstalledBeforeSync) {
+                durable(|done| parts.log.append(Vec::new(), done)).await?;
+            }
             return Ok(Progress::Installed { vote: vote.into() });
         }
         let stop = CancellationToken::new();
