@@ -23,8 +23,8 @@
 //! or an entry that cannot be decoded ends the replica for good ([`Replica::failed`]). The process must then end, and
 //! its next start recovers.
 //!
-//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.2. Comments name the places in its source that we
-//! depend on.
+//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.2. The workspace's `Cargo.toml` lists what we assume
+//! of that version, and comments name the places in its source.
 
 mod base;
 mod leases;

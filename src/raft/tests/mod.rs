@@ -36,6 +36,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+mod assumptions;
 mod bodies;
 mod downtime;
 mod formats;
