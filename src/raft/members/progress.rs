@@ -20,13 +20,17 @@ pub fn silences(report: &RaftMetrics<Types>) -> impl Iterator<Item = (NodeId, Du
     others.filter_map(|(node, at)| Some((*node, at.as_ref()?.elapsed())))
 }
 
+/// The index up to which another member is known to have this log on its disk.
+pub fn matched(report: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
+    Some(report.replication.as_ref()?.get(&node)?.as_ref()?.index)
+}
+
 /// How many entries of this log the member is not known to have. `None`: it is not known to have any.
 pub fn lag(report: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
     if node == report.id {
         return Some(0);
     }
-    let matched = report.replication.as_ref()?.get(&node)?.as_ref()?;
-    Some(report.last_log_index.unwrap_or(0).saturating_sub(matched.index))
+    Some(report.last_log_index.unwrap_or(0).saturating_sub(matched(report, node)?))
 }
 
 /// The bytes of the entries up to `applied` that each other member lacks, as far as this log has them.

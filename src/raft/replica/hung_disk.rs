@@ -8,6 +8,7 @@ use crate::base::syncs::HUNG_TIME;
 use crate::members::progress;
 use crate::parts::Parts;
 use crate::storage::machine::Raft;
+use keelfs_net::NodeId;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -25,8 +26,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
         has_warned = is_behind;
         if is_behind
             && parts.reports.read(|report| report.state.is_leader())
-            && others_can_elect(&parts)
-            && let Some(successor) = parts.successor(HUNG_TIME / 4, |_| true)
+            && let Some(successor) = able_successor(&parts)
         {
             parts.leases.end_promises().await;
             let _ = raft.trigger().transfer_leader(successor).await;
@@ -34,8 +34,18 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
     }
 }
 
-/// This node cannot store a vote. If the successor needed that vote, reads would stop too.
-fn others_can_elect(parts: &Parts) -> bool {
-    let responding = parts.reports.read(|report| progress::responding(report, HUNG_TIME / 4));
-    parts.voters().have_majority(|node| node != parts.own && responding.contains(&node))
+/// A successor answers no read before it has committed an entry, and this node can store neither that entry nor a vote.
+/// So the nodes that have space, and have overtaken this disk, must be a majority. Otherwise this node goes on leading:
+/// changes wait in both cases, but reads do not.
+fn able_successor(parts: &Parts) -> Option<NodeId> {
+    let durable = parts.log.state().durable.map_or(0, |id| id.index);
+    let report = parts.reports.now();
+    let mut able = progress::responding(&report, HUNG_TIME / 4);
+    able.retain(|node| *node != parts.own && parts.disks.has_space(*node));
+    able.retain(|node| progress::matched(&report, *node) > Some(durable));
+    let is_able = |node| able.contains(&node);
+    if !parts.voters().have_majority(is_able) {
+        return None;
+    }
+    parts.successor(HUNG_TIME / 4, is_able)
 }
