@@ -3,7 +3,9 @@
 //! A follower with a slow disk can lag by seconds, and delays each read and each grant of a lock by that time. So when a
 //! read takes long, the client tests whether its node is up to date.
 //!
-//! Decision: the client leaves only if another node passes that test. A client behind a tunnel keeps waiting.
+//! Decision: the client leaves only if another node passes that test. A client behind a tunnel keeps waiting. So does a
+//! client whose certificate is scoped to a directory: only the node in use knows that this client may use its deleted
+//! open files (`server/limited.rs`).
 
 use super::{Client, Route};
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use keelfs_fs::Query;
 use keelfs_protocol::links::{Lane, To};
 use keelfs_protocol::{Freshness, GetRoster, RunQuery, wait_ms};
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -28,6 +31,9 @@ impl Client {
     /// Resolves when a read should no longer wait for this node.
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
+        if self.scope() != b"/" {
+            return pending().await;
+        }
         let mut substitute = self.inner.substitute.subscribe();
         loop {
             if !self.inner.is_testing_lag.swap(true, SeqCst) {

@@ -20,6 +20,13 @@ fn a_reader_leaves_a_node_that_cannot_keep_up() {
 }
 
 #[test]
+fn a_scoped_mount_keeps_its_deleted_files_on_a_lagging_node() {
+    let keys = "export KEELFS_TLS=$PWD/cluster/keys/client\n";
+    let text = [keys, include_str!("prelude.sh"), include_str!("scoped.sh")].concat();
+    script(&Cluster::start_with(3, [1, 2], &["--tls"]), &text);
+}
+
+#[test]
 fn a_hung_leader_stays_if_the_others_cannot_elect_one() {
     scene(include_str!("hung.sh"));
 }
