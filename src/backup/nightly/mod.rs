@@ -53,7 +53,7 @@ impl Plan {
         if !subject.records.0.values().any(|record| record.made == Some(last.name())) {
             return Err(format!(
                 "the cluster has no record of {shown}: nightly backups were turned off, a newer archive was deleted, or \
-                 the disks of the nodes were full or have returned to an older state"
+                 the disks of the nodes have returned to an older state"
             ));
         }
         check_chain(chain, progress)?;

@@ -7,6 +7,7 @@
 
 use super::plan::{CLOCK_MARGIN, Plan, is_on_time};
 use crate::client::Client;
+use crate::fs::syntax::NIGHTLY_RECORD_PREFIX as PREFIX;
 use crate::fs::{Command, Ino, XattrMode};
 use crate::proxy::{Failure, ask};
 use bytes::Bytes;
@@ -14,9 +15,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::SystemTime;
-
-/// The name of the machine follows.
-const PREFIX: &str = "trusted.keelfs.nightly.";
 
 /// Stored as JSON. A new field needs a default.
 #[derive(Clone, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ use super::outage::OUTAGES_FORMAT;
 use super::restore::RestoreStep;
 use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
+use super::syntax::NIGHTLY_RECORD_PREFIX;
 use super::transaction::{Check, Step, Transaction};
 use super::types::{
     FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UNCHANGED_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT,
@@ -196,8 +197,12 @@ impl Command {
                 let effort = changes.size.map_or(Cheap, |size| Effort::Extents(*ino, size, u64::MAX));
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, effort, NoEvent)
             }
-            Command::SetXattr { ino, .. } => {
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, Grows, Cheap, Follows::Attributes(*ino))
+            Command::SetXattr { ino, name, .. } => {
+                // Without its record, each nightly backup of a full cluster would begin a chain. The limit of one
+                // inode's attributes bounds the space that the records take.
+                let is_record = *ino == Ino::ROOT && name.starts_with(NIGHTLY_RECORD_PREFIX.as_bytes());
+                let growth = if is_record { NoGrowth } else { Grows };
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, Follows::Attributes(*ino))
             }
             Command::SetAcl { ino, acl, .. } => {
                 let growth = if acl.is_some() { Grows } else { NoGrowth };

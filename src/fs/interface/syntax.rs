@@ -29,6 +29,10 @@ use bytes::Bytes;
 use keelfs_base::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use serde::Deserialize;
 
+/// The stored attributes of the root in which machines record their nightly backups. The name of the machine follows.
+#[doc(hidden)]
+pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
+
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Virtual {

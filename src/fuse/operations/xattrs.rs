@@ -29,7 +29,7 @@ use std::time::{Instant, UNIX_EPOCH};
 const SHOWN_BYTES_MAX: usize = 60;
 const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
 /// The records of nightly backups are not listed. Otherwise `rsync -X` would delete them.
-const OWN_PREFIX: &[u8] = b"trusted.keelfs.nightly.";
+const OWN_PREFIX: &[u8] = syntax::NIGHTLY_RECORD_PREFIX.as_bytes();
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 /// The `security.*` attributes with rules of their own. The kernel may change them for a caller without privileges.
 const KERNEL_NAMES: [&[u8]; 4] = [b"capability", b"selinux", b"ima", b"evm"];

@@ -1,7 +1,7 @@
 //! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of systemd.
 //!
 //! Decision: the directory says which backups exist. The cluster gives a lock, and keeps a [record] for each machine.
-//! So machines with the same directory share the work. A full cluster refuses the record, and is still backed up.
+//! So machines with the same directory share the work. A full cluster stores the record in its reserve.
 
 mod report;
 mod round;

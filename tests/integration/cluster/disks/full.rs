@@ -327,6 +327,12 @@ fn full_disks_give_up_scheduled_snapshots_and_name_the_others() {
 }
 
 #[test]
+fn a_full_cluster_continues_its_chain_of_nightly_backups() {
+    let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
+    crate::cluster::shell::script(&setup.cluster, include_str!("full/nightly.sh"));
+}
+
+#[test]
 fn a_disk_that_is_full_of_dead_data_frees_itself() {
     const KEPT: usize = 16 << 10;
     let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
