@@ -88,11 +88,12 @@ impl Round<'_> {
         let mut series = Series::open(&self.plan.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
+        let path = self.remote.whole_path(&TreePath::root());
         if let Some(newest) = series.archives.last()
             && args.if_due
             && last_run.archive.as_ref() != Some(&newest.path)
             && self.plan.is_recent(newest, SystemTime::now())
-            && start_of(&newest.path).is_ok()
+            && start_of(&newest.path).is_ok_and(|start| start.cluster == cluster && start.path == path)
         {
             report(self.tree, self.plan, |record| note_success(record, newest)).await;
             return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });

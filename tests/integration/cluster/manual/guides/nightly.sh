@@ -229,6 +229,12 @@ says 'no record' ssh keel1 keelfs nightly run
 ssh keel1 keelfs restore /mnt/nas/keelfs-2 /old
 is "$nights" ssh keel1 keelfs read /old/night
 
+# A recent backup of one directory does not stand in for that of the whole tree.
+ssh keel1 keelfs keys client /etc/keelfs/authority /etc/keelfs/old --path /old
+says 'no backup is due' ssh keel2 keelfs nightly run --if-due
+says 'saved and verified' ssh keel1 keelfs nightly run --tls /etc/keelfs/old
+says 'saved and verified' ssh keel2 keelfs nightly run --if-due
+
 ssh keel1 keelfs nightly off
 refused 'knows no nightly backup of keel1' ssh keel2 keelfs nightly off --machine keel1
 refused 'is off' ssh keel1 keelfs nightly run
