@@ -1,17 +1,23 @@
 //! Taking and deleting snapshots, and their schedules. No command here visits a tree.
+//!
+//! When disks, memory or the list of snapshots are full, the oldest scheduled snapshots are deleted early. The newest
+//! snapshot of each schedule stays: it may have the last copy of files that were deleted by mistake.
 
-use crate::state::snapshots::Record;
+use crate::state::snapshots::{Record, Snapshots};
 use crate::state::{Entry, State};
 use crate::{
-    ClusterTime, INODE_MASK, LogIndex, NUMBER_MASK, Name, Outcome, Refusal, Reply, Schedule, Shortage, SnapshotCommand,
-    Verdict, is_snapshot_name,
+    ClusterTime, EarlyDeletion, INODE_MASK, LogIndex, NUMBER_MASK, Name, Outcome, Refusal, Reply, Schedule, Shortage,
+    SnapshotCommand, Verdict, is_snapshot_name,
 };
 use keelfs_base::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
+use std::collections::BTreeSet;
 
 /// A schedule that has failed tries again after this time at the latest, in nanoseconds.
 const RETRY_NS: u64 = 60_000_000_000;
 /// From this format on, a snapshot keeps no orphans.
 const NO_ORPHANS_FORMAT: u32 = 11;
+/// From this format on, the newest snapshot of a schedule is not deleted early, and early deletions are recorded.
+const SPARED_FORMAT: u32 = 17;
 /// No place in the list, or no number, is left for another snapshot.
 const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
@@ -39,7 +45,7 @@ impl State {
             SnapshotCommand::RunSchedule { schedule, name, verdict } => {
                 self.run_schedule(entry, schedule, name, *verdict)?
             }
-            SnapshotCommand::GiveUp { through } => self.give_up(*through),
+            SnapshotCommand::GiveUp { through } => self.give_up(entry, *through),
         }
         Ok(Reply::Done)
     }
@@ -66,14 +72,15 @@ impl State {
         if let Some(schedule) = schedule {
             all.rotate(schedule);
         }
+        let spared = self.spared_snapshots(schedule);
         match verdict {
             Verdict::Fits => {}
-            Verdict::FitsWithout(through) => all.give_up(through),
+            Verdict::FitsWithout(through) => self.delete_early(&mut all, entry, through, &spared, Shortage::Memory),
             Verdict::Lacks(shortage) => return Err(Refusal::NoSnapshot(shortage)),
         }
         if all.all().len() >= SNAPSHOTS_MAX {
-            let oldest = all.records().find(|record| record.schedule.is_some()).ok_or(TOO_MANY)?.index;
-            all.give_up(oldest);
+            let oldest = all.records().find(|record| record.is_expendable(&spared)).ok_or(TOO_MANY)?.index;
+            self.delete_early(&mut all, entry, oldest, &spared, Shortage::Count);
         }
         let mut numbers = (0..=NUMBER_MASK).map(|more| all.counters.next_number.wrapping_add(more) & NUMBER_MASK);
         let is_free = |number: &u32| all.records().all(|record| record.number != *number);
@@ -97,6 +104,25 @@ impl State {
         all.push(record.clone(), tree.frozen(&record));
         self.snapshots = all;
         Ok(())
+    }
+
+    fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
+        if self.format >= SPARED_FORMAT { self.snapshots.newest_of_schedules(running) } else { BTreeSet::new() }
+    }
+
+    fn delete_early(
+        &self,
+        all: &mut Snapshots<State>,
+        entry: &Entry,
+        through: LogIndex,
+        spared: &BTreeSet<LogIndex>,
+        shortage: Shortage,
+    ) {
+        let count = all.all().len();
+        all.give_up(through, spared);
+        if self.format >= SPARED_FORMAT && all.all().len() < count {
+            all.early_deletion = Some(EarlyDeletion { time: entry.clock, shortage });
+        }
     }
 
     /// Each deleted file is an orphan for some seconds. Nobody could reach its data in a snapshot.
@@ -162,16 +188,19 @@ impl State {
     }
 
     /// Delete the scheduled snapshots up to this one because the disks are full, and record that in their schedules.
-    fn give_up(&mut self, through: LogIndex) {
-        let before = self.snapshots.clone();
-        self.snapshots.give_up(through);
-        for record in before.records().filter(|record| record.index <= through) {
+    fn give_up(&mut self, entry: &Entry, through: LogIndex) {
+        let spared = self.spared_snapshots(None);
+        let mut all = self.snapshots.clone();
+        self.delete_early(&mut all, entry, through, &spared, Shortage::Disks);
+        for record in self.snapshots.records().filter(|record| record.index <= through) {
             if let Some(name) = &record.schedule
-                && let Some(schedule) = before.schedules.get(name)
+                && let Some(schedule) = self.snapshots.schedules.get(name)
+                && record.is_expendable(&spared)
             {
                 let failed = Schedule { failure: Some(Shortage::Disks), ..schedule.clone() };
-                self.snapshots.schedules.insert(name.clone(), failed);
+                all.schedules.insert(name.clone(), failed);
             }
         }
+        self.snapshots = all;
     }
 }

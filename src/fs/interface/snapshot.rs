@@ -74,7 +74,8 @@ pub enum SnapshotCommand {
         name: Name,
         verdict: Verdict,
     },
-    /// Proposed by the leader while the disks are full: delete the scheduled snapshots up to this one.
+    /// Proposed by the leader while the disks are full: delete the scheduled snapshots up to this one, except the newest
+    /// of each schedule.
     GiveUp {
         through: LogIndex,
     },
@@ -86,7 +87,7 @@ pub enum SnapshotCommand {
 pub enum Verdict {
     #[default]
     Fits,
-    /// It fits without the scheduled snapshots up to this one.
+    /// It fits without the scheduled snapshots up to this one, except the newest of each other schedule.
     FitsWithout(LogIndex),
     Lacks(Shortage),
 }
@@ -100,6 +101,13 @@ pub enum Shortage {
     Memory,
     #[error("the disks are full")]
     Disks,
+}
+
+/// The cluster has deleted scheduled snapshots that their schedules would have kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlyDeletion {
+    pub time: Timestamp,
+    pub shortage: Shortage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +128,14 @@ pub struct SnapshotEntry {
     pub time: Timestamp,
     pub schedule: Option<Name>,
     pub directory: Attributes,
+}
+
+impl SnapshotEntry {
+    /// Whether the cluster never deletes this snapshot to make room: it is manual, or the newest of its schedule.
+    #[doc(hidden)]
+    pub fn stays(&self, all: &[SnapshotEntry]) -> bool {
+        self.schedule.is_none() || !all.iter().any(|other| other.schedule == self.schedule && other.index > self.index)
+    }
 }
 
 /// What a snapshot has, and neither the newer ones nor the live tree.

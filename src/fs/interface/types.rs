@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by
 /// which entries are applied.
-pub const FORMAT: u32 = 16;
+pub const FORMAT: u32 = 17;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 

@@ -9,7 +9,7 @@ use crate::state::hashed_map::HashedMap;
 use crate::state::inode::Inode;
 use crate::state::packed_map::{Difference, RUN_ITEMS_MAX};
 use crate::state::trees::Snapshot;
-use crate::{LogIndex, Rewrite, Shortage, SnapshotCommand, SnapshotSize, Verdict};
+use crate::{LogIndex, Name, Rewrite, Shortage, SnapshotCommand, SnapshotSize, Verdict};
 use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use serde::Serialize;
@@ -56,28 +56,28 @@ impl State {
 
     /// Fill in the verdict of a command that takes a snapshot.
     pub fn judge(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
-        let mut rest = self.clone();
-        let verdict = match command {
-            SnapshotCommand::Create { verdict, .. } => verdict,
-            SnapshotCommand::RunSchedule { schedule, verdict, .. } => {
-                rest.snapshots.rotate(schedule);
-                verdict
-            }
+        let (running, verdict) = match command {
+            SnapshotCommand::Create { verdict, .. } => (None, verdict),
+            SnapshotCommand::RunSchedule { schedule, verdict, .. } => (Some(&*schedule), verdict),
             _ => return,
         };
-        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { rest.make_room() };
+        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { self.clone().make_room(running) };
     }
 
     /// The newest snapshot always stays. It is largest when it is needed most: after the whole tree was deleted.
-    fn make_room(mut self) -> Verdict {
+    fn make_room(mut self, running: Option<&Name>) -> Verdict {
+        if let Some(schedule) = running {
+            self.snapshots.rotate(schedule);
+        }
+        let spared = self.snapshots.newest_of_schedules(running);
         let mut verdict = Verdict::Fits;
         let limit = self.snapshots.counters.memory_bytes_max;
         while self.charges().map(|(_, charge)| charge).fold(0, u64::saturating_add) > limit {
-            let scheduled = self.snapshots.records().rev().skip(1).filter(|record| record.schedule.is_some());
-            let Some(oldest) = scheduled.map(|record| record.index).min() else {
+            let expendable = self.snapshots.records().rev().skip(1).filter(|record| record.is_expendable(&spared));
+            let Some(oldest) = expendable.map(|record| record.index).min() else {
                 return Verdict::Lacks(Shortage::Memory);
             };
-            self.snapshots.give_up(oldest);
+            self.snapshots.give_up(oldest, &spared);
             verdict = Verdict::FitsWithout(oldest);
         }
         verdict
@@ -90,9 +90,10 @@ impl State {
     }
 
     pub fn relief_for_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
-        let manual: Vec<&Snapshot> =
-            self.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none()).collect();
-        let stays = |body: &LogIndex| manual.iter().any(|snapshot| snapshot.tree.derived.bodies.contains_key(body));
+        let spared = self.snapshots.newest_of_schedules(None);
+        let staying: Vec<&Snapshot> =
+            self.snapshots.all().iter().filter(|snapshot| !snapshot.record.is_expendable(&spared)).collect();
+        let stays = |body: &LogIndex| staying.iter().any(|snapshot| snapshot.tree.derived.bodies.contains_key(body));
         let mut freed: Vec<_> =
             self.kept_bodies(lengths).into_iter().filter(|(body, _)| !stays(body)).map(|(_, kept)| kept).collect();
         freed.sort_unstable();

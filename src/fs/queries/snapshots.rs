@@ -3,7 +3,7 @@
 use crate::state::State;
 use crate::state::snapshots::Record;
 use crate::state::trees::Snapshot;
-use crate::{Answer, Attributes, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
+use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
     /// The snapshots in which this directory is at or below `within`, oldest first.
@@ -34,6 +34,11 @@ impl State {
         let schedules =
             self.snapshots.schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone())).collect();
         SnapshotSettings { schedules, memory_bytes_max: self.snapshots.counters.memory_bytes_max }
+    }
+
+    /// When the cluster has last deleted scheduled snapshots to make room.
+    pub fn early_deletion(&self) -> Option<EarlyDeletion> {
+        self.snapshots.early_deletion
     }
 
     /// Let `answer` ask the snapshot that this inode of the query is in, with the numbers of the live tree.

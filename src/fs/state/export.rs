@@ -23,8 +23,8 @@ use super::records::{Dentry, Extent, NodeRecord, Session};
 use super::snapshots::{Counters, Record, Snapshots};
 use super::witnesses::Witnesses;
 use crate::{
-    Broken, ClusterTime, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, MountProfile, Name, Outcome, Quota, Reply,
-    SNAPSHOTS_FORMAT, Schedule, Sequence, SessionId, Timestamp,
+    Broken, ClusterTime, EarlyDeletion, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, MountProfile, Name, Outcome,
+    Quota, Reply, SNAPSHOTS_FORMAT, Schedule, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
 use keelfs_base::limits::MOUNT_PROFILE_BYTES_MAX;
@@ -76,6 +76,8 @@ pub enum Item {
     Mounts(Vec<(SessionId, MountProfile)>),
     /// Since format 14.
     Witnesses(Witnesses),
+    /// Since format 17.
+    EarlyDeletion(EarlyDeletion),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,6 +137,7 @@ impl State {
             .chain(outage_items(&self.outages))
             .chain(self.witnesses.as_deref().cloned().map(Item::Witnesses))
             .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
+            .chain(self.snapshots.early_deletion.map(Item::EarlyDeletion))
             .chain(snapshots)
             .chain(once(Item::End))
     }
@@ -327,6 +330,7 @@ impl State {
             Item::Incidents(items) => self.outages.incidents.extend(items.into_iter()),
             Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
             Item::Witnesses(witnesses) => self.witnesses = Some(witnesses.into()),
+            Item::EarlyDeletion(deletion) => self.snapshots.early_deletion = Some(deletion),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

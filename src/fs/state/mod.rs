@@ -243,7 +243,8 @@ impl State {
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
         let hash = self.hash_without_witnesses();
-        self.witnesses.as_ref().map_or(hash, |witnesses| hash_of(&(hash, witnesses)))
+        let hash = self.witnesses.as_ref().map_or(hash, |witnesses| hash_of(&(hash, witnesses)));
+        self.snapshots.early_deletion.map_or(hash, |deletion| hash_of(&(hash, deletion)))
     }
 
     fn hash_without_witnesses(&self) -> u128 {

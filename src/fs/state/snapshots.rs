@@ -2,9 +2,10 @@
 
 use super::hash::hash_of;
 use super::hashed_map::HashedMap;
-use crate::{ClusterTime, LogIndex, Name, Schedule, Timestamp};
+use crate::{ClusterTime, EarlyDeletion, LogIndex, Name, Schedule, Timestamp};
 use keelfs_base::limits::SNAPSHOTS_MEMORY_BYTES;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 #[derive(Clone, Default)]
@@ -15,6 +16,8 @@ pub(crate) struct Snapshots<Tree> {
     hash: u128,
     pub schedules: HashedMap<Name, Schedule>,
     pub counters: Counters,
+    /// The latest one.
+    pub early_deletion: Option<EarlyDeletion>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +49,13 @@ pub struct Record {
     pub(crate) shared_extents: u64,
     /// See [`super::State::tree_hash`].
     pub(crate) hash: u128,
+}
+
+impl Record {
+    /// Whether the cluster may delete this snapshot to make room.
+    pub(crate) fn is_expendable(&self, spared: &BTreeSet<LogIndex>) -> bool {
+        self.schedule.is_some() && !spared.contains(&self.index)
+    }
 }
 
 impl Default for Counters {
@@ -89,9 +99,16 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.list = Arc::new(kept);
     }
 
-    /// Remove the scheduled snapshots up to this one.
-    pub fn give_up(&mut self, through: LogIndex) {
-        self.remove(|record| record.schedule.is_some() && record.index <= through);
+    /// The newest snapshot of each schedule, except of the schedule that is about to take a newer one.
+    pub fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
+        let scheduled = self.records().filter_map(|record| Some((record.schedule.as_ref()?, record.index)));
+        let newest: BTreeMap<_, _> = scheduled.filter(|(schedule, _)| Some(*schedule) != running).collect();
+        newest.into_values().collect()
+    }
+
+    /// Remove the scheduled snapshots up to this one, except the spared ones.
+    pub fn give_up(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
+        self.remove(|record| record.is_expendable(spared) && record.index <= through);
     }
 
     /// Remove as many of the oldest snapshots of a schedule as its next one needs.

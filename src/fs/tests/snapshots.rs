@@ -144,10 +144,14 @@ fn only_scheduled_snapshots_give_way_and_a_refusal_deletes_none() {
     assert_eq!((fs.scheduled("5"), fs.snapshots()), (Some(Shortage::Memory), "2 3 4".into()));
 
     fs.manage(SnapshotCommand::SetMemoryLimit { bytes: u64::MAX }).unwrap();
-    (0..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
+    (1..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
     assert_eq!(fs.snapshot("more"), Err(Refusal::NoSnapshot(Shortage::Count)));
-    assert_eq!(fs.scheduled("6"), Some(Shortage::Count));
-    assert!(fs.snapshots().starts_with("m0 "));
+    assert!(fs.snapshots().starts_with("4 m1 "));
+    assert_eq!(fs.scheduled("6"), None);
+    fs.manage(SnapshotCommand::Delete { name: name("6") }).unwrap();
+    fs.snapshot("last").unwrap();
+    assert_eq!(fs.scheduled("7"), Some(Shortage::Count));
+    assert!(fs.snapshots().starts_with("m1 "));
 }
 
 #[test]
@@ -166,7 +170,58 @@ fn full_disks_cost_only_the_snapshots_that_free_space() {
     fs.write(file, 0, length);
     assert!(fs.state.snapshot_sizes().values().map(|size| size.disk_bytes >> 20).eq([0, 1, 1, 1]));
     fs.manage(fs.state.relief_for_disks().unwrap()).unwrap();
-    assert_eq!(fs.snapshots(), "manual 3");
+    assert_eq!((fs.snapshots(), fs.state.relief_for_disks()), ("manual 3".into(), None));
+}
+
+/// The schedule `rare` has one snapshot, and `often` has three later ones. Each snapshot keeps a body of its own.
+fn with_two_schedules(mut fs: TestFs) -> TestFs {
+    let file = fs.file("f");
+    fs.manage(SnapshotCommand::Schedule { name: name("rare"), every_ns: 3600 * SECOND, keep: 9 }).unwrap();
+    for text in ["rare", "1", "2", "3"] {
+        fs.write(file, 0, BODY_BYTES_MAX as u32);
+        fs.scheduled(text);
+        fs.schedule(9);
+    }
+    fs.write(file, 0, 1);
+    fs.unlink("f").unwrap();
+    fs.run(Command::KeepAlive { closed: vec![file] }).unwrap();
+    fs
+}
+
+/// Holds [S4].
+#[test]
+fn no_shortage_costs_the_newest_snapshot_of_a_schedule() {
+    let outcome = |fs: &TestFs| (fs.snapshots(), reimport(&fs.state).early_deletion().map(|it| it.shortage));
+    let mut fs = with_two_schedules(TestFs::with_newest_format());
+    assert_eq!(outcome(&fs), ("rare 1 2 3".into(), None));
+    while let Some(relief) = fs.state.relief_for_disks() {
+        fs.manage(relief).unwrap();
+    }
+    assert_eq!(outcome(&fs), ("rare 3".into(), Some(Shortage::Disks)));
+    let failures = fs.state.snapshot_settings().schedules.into_iter().map(|(_, schedule)| schedule.failure);
+    assert_eq!(Vec::from_iter(failures), [Some(Shortage::Disks), None]);
+    assert_eq!(fs.scheduled("4"), None);
+    assert_eq!(outcome(&fs), ("rare 3 4".into(), Some(Shortage::Disks)));
+
+    let mut fs = with_two_schedules(TestFs::with_newest_format());
+    fs.manage(SnapshotCommand::SetMemoryLimit { bytes: fs.charge() - 1 }).unwrap();
+    fs.snapshot("manual").unwrap();
+    assert_eq!(outcome(&fs), ("rare 2 3 manual".into(), Some(Shortage::Memory)));
+
+    let mut fs = with_two_schedules(TestFs::with_newest_format());
+    (2..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
+    let (names, shortage) = outcome(&fs);
+    assert!(names.starts_with("rare 3 m2 ") && shortage == Some(Shortage::Count), "{names}: {shortage:?}");
+}
+
+/// Nodes replay the entries of earlier releases.
+#[test]
+fn before_format_17_all_older_scheduled_snapshots_are_given_up() {
+    let mut fs = TestFs::new();
+    fs.propose(Command::Node(NodeCommand::Raise { format: 16 })).unwrap();
+    let mut fs = with_two_schedules(fs);
+    fs.manage(SnapshotCommand::GiveUp { through: LogIndex(fs.index) }).unwrap();
+    assert_eq!((fs.snapshots(), fs.state.early_deletion()), (String::new(), None));
 }
 
 /// Holds [S3].

@@ -77,7 +77,8 @@ pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = tree_snapshots(reports) else { return Vec::new() };
     let data_nodes = reports.iter().filter(|report| report.witness.is_none());
     let is_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
-    snapshots.failure().into_iter().chain(snapshots.kept_space().filter(|_| is_short)).collect()
+    let kept_space = snapshots.kept_space().filter(|_| is_short);
+    [snapshots.failure(), kept_space, snapshots.early_deletion(SystemTime::now())].into_iter().flatten().collect()
 }
 
 /// According to the node with the newest state, among those that tell.

@@ -4,6 +4,10 @@ use super::problem::{Problem, Severity};
 use super::work::value;
 use crate::text::size;
 use serde::Serialize;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// How long an early deletion is reported, for an operator who was away.
+const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotsReport {
@@ -17,17 +21,31 @@ pub struct SnapshotsReport {
     pub manual: Vec<String>,
     pub schedules: Vec<String>,
     pub failing_schedules: Vec<String>,
+    /// The newest snapshots of the schedules, as far as they may keep deleted data.
+    spared: Vec<String>,
+    early_deletion: Option<EarlyDeletion>,
+}
+
+/// The last time that scheduled snapshots were deleted to make room.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct EarlyDeletion {
+    /// `disks`, `memory` or `count`.
+    full: String,
+    /// Since 1970.
+    seconds: u64,
 }
 
 impl SnapshotsReport {
     /// `None`: the node runs an earlier release.
     pub fn parse(metrics: &str) -> Option<SnapshotsReport> {
         let total = |part: &str| Some(value(metrics, &format!("keelfs_tree_snapshots{part}"))? as u64);
-        let named = |part: &str| {
-            let start = format!("keelfs_tree_snapshot_{part}{{name=\"");
+        let labelled = |part: &str, label: &str| {
+            let start = format!("keelfs_tree_snapshot_{part}{{{label}=\"");
             let all = metrics.lines().filter_map(move |line| line.strip_prefix(&start)?.split_once("\"} "));
             all.filter_map(|(name, value)| Some((name.to_owned(), value.parse::<u64>().ok()?)))
         };
+        let named = |part: &str| labelled(part, "name");
+        let early_deletion = labelled("early_deletion_timestamp_seconds", "full").next();
         let (newest, newest_seconds) = named("newest_timestamp_seconds").next().unzip();
         Some(SnapshotsReport {
             count: total("")?,
@@ -41,6 +59,8 @@ impl SnapshotsReport {
                 .filter(|(_, fails)| *fails > 0)
                 .map(|(name, _)| name)
                 .collect(),
+            spared: named("spared_timestamp_seconds").map(|(name, _)| name).collect(),
+            early_deletion: early_deletion.map(|(full, seconds)| EarlyDeletion { full, seconds }),
         })
     }
 
@@ -57,10 +77,32 @@ impl SnapshotsReport {
 
     /// What to say if a disk is full.
     pub fn kept_space(&self) -> Option<Problem> {
-        let (bytes, names) = (size(self.disk_bytes), self.manual.join(", "));
+        let bytes = size(self.disk_bytes);
+        let names = [&self.manual[..], &self.spared].concat().join(", ");
         let what = format!("snapshots keep {bytes} of deleted data, and these are never given up: {names}");
-        let advice = "see `keelfs snapshot list`, and use `keelfs snapshot delete`";
-        (self.disk_bytes > 0 && !self.manual.is_empty()).then(|| warning(what, advice))
+        let advice = "if deleting files frees too little, see `keelfs snapshot list`, copy what you need from a snapshot \
+                      to another disk, and use `keelfs snapshot delete`";
+        (self.disk_bytes > 0 && !names.is_empty()).then(|| warning(what, advice))
+    }
+
+    /// `None`: no snapshot was deleted early, or that is long ago.
+    pub(super) fn early_deletion(&self, now: SystemTime) -> Option<Problem> {
+        let EarlyDeletion { full, seconds } = self.early_deletion.as_ref()?;
+        let time = UNIX_EPOCH.checked_add(Duration::from_secs(*seconds))?;
+        // After a clock was corrected, the time may be in the future.
+        let distance = now.duration_since(time).unwrap_or_else(|ahead| ahead.duration());
+        if distance >= NOTICE_TIME {
+            return None;
+        }
+        let (why, remedy) = match full.as_str() {
+            "disks" => ("the disks were full", "free more space"),
+            "memory" => ("the snapshots had reached their limit of memory", "raise it with `keelfs snapshot limit`"),
+            _ => ("there were too many snapshots", "delete manual snapshots"),
+        };
+        let time = humantime::format_rfc3339_seconds(time);
+        let what = format!("at {time}, older scheduled snapshots were deleted early, because {why}");
+        let advice = format!("`keelfs snapshot list` shows what is left; to keep more, {remedy}");
+        Some(Problem { severity: Severity::Notice, node: None, what, advice })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The metrics of the snapshots of the tree.
 
 use super::text::Writer;
-use crate::fs::{Ino, LogIndex, SnapshotEntry, SnapshotSize};
+use crate::fs::{Ino, LogIndex, Shortage, SnapshotEntry, SnapshotSize};
 use crate::raft::{Replica, compute};
 use crate::text::unicode;
 use parking_lot::Mutex;
@@ -47,8 +47,24 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let manual = all.iter().filter(|snapshot| snapshot.schedule.is_none());
     let help = "The same for each that no schedule has taken";
     writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(time))?;
+    // Data counts for the newest snapshot that has it, but all older snapshots may have it too.
+    let keeping = all.iter().rev().skip_while(|snapshot| size(snapshot).disk_bytes == 0);
+    let spared = keeping.filter(|snapshot| snapshot.schedule.is_some() && snapshot.stays(&all));
+    let help = "The same for the newest of each schedule, if it may keep deleted data";
+    writer.gauges("keelfs_tree_snapshot_spared_timestamp_seconds", help, "name", spared.map(time))?;
+    let deletion = state.early_deletion().map(|early| (label(early.shortage), early.time.seconds.max(0) as u64));
+    let help = "When scheduled snapshots were last deleted to make room, and what was full";
+    writer.gauges("keelfs_tree_snapshot_early_deletion_timestamp_seconds", help, "full", deletion)?;
     let failing =
         settings.schedules.iter().map(|(name, schedule)| (unicode(name.as_bytes()), schedule.failure.is_some().into()));
     let help = "1 if the last run of the schedule has failed, or full disks have cost it snapshots since";
     writer.gauges("keelfs_tree_snapshot_schedule_failing", help, "name", failing)
+}
+
+fn label(shortage: Shortage) -> &'static str {
+    match shortage {
+        Shortage::Count => "count",
+        Shortage::Memory => "memory",
+        Shortage::Disks => "disks",
+    }
 }
