@@ -91,8 +91,12 @@ pub fn mounted_inode(tree: &Client, file: Statx) -> Option<Ino> {
 pub async fn leads_to_directory(tree: &Client, path: &TreePath) -> Option<bool> {
     Some(match tree.real_path(path).await {
         Ok(real) => tree.metadata(real).await.ok()?.is_dir(),
-        Err(_) => FileType::from_raw_mode(outside_target(tree, path).await?.stx_mode.into()).is_dir(),
+        Err(_) => is_directory(&outside_target(tree, path).await?),
     })
+}
+
+pub fn is_directory(local: &Statx) -> bool {
+    FileType::from_raw_mode(local.stx_mode.into()).is_dir()
 }
 
 /// The tree cannot follow a link that leaves it. But this machine can, often back into a mount.

@@ -108,6 +108,43 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
     Ok(())
 }
 
+/// What the user has typed, if it has led to this path through a mount.
+pub async fn through_mount<'a>(remote: &Remote, given: &'a GivenPath, path: &TreePath) -> ExitResult<Option<&'a Path>> {
+    match given {
+        GivenPath::Tree(_) => Ok(None),
+        GivenPath::Local(typed) => Ok(Some(typed)),
+        GivenPath::Either(_, typed) => {
+            let Some(found) = mounted(given, remote.timeout)? else { return Ok(None) };
+            match Box::pin(in_tree(remote, typed, &found)).await {
+                Err(error) if error.exit == Exit::Unavailable => Err(error),
+                local => Ok((local.as_ref() == Ok(path)).then_some(typed)),
+            }
+        }
+    }
+}
+
+/// In `mv a.log /tmp`, the source is a path of the shell, so the target may be meant as one too. The tree would get a
+/// file `/tmp`, and the next such command would replace that file.
+pub async fn check_target(
+    remote: &Remote,
+    (given_from, from): (&GivenPath, &TreePath),
+    given_to: &GivenPath,
+) -> ExitResult {
+    let GivenPath::Tree(to) = given_to else { return Ok(()) };
+    if through_mount(remote, given_from, from).await?.is_none()
+        || paths::leads_to_directory(&remote.tree().await?, to).await == Some(true)
+        || !local_target(to.as_ref()).is_some_and(|local| paths::is_directory(&local))
+    {
+        return Ok(());
+    }
+    let why = format!(
+        "it is a directory of this machine, but not of the tree; to leave the cluster, use mv(1) or `keelfs cp`; to \
+         stay in the tree, give the source as {}",
+        shell_word(from.as_ref())
+    );
+    Err(error(Exit::NotFound, to.as_ref(), &why))
+}
+
 /// A path whose first slash is optional begins at the root of the tree. But this one also leads into a mount.
 async fn either(remote: &Remote, from_root: &TreePath, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
     let local = match in_tree(remote, typed, found).await {

@@ -1,13 +1,14 @@
 //! `keelfs txn`
 
 use super::watch::escaped;
-use crate::cli::args::{TxnArgs, TxnItem};
+use crate::cli::args::{GivenPath, TxnArgs, TxnItem};
 use crate::cli::files::ttl::warn_of_removal;
 use crate::cli::output::{Output, with_path};
 use crate::cli::{modes, paths, resolve};
 use crate::client::{Client, Transaction, TreePath};
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::remote::Remote;
 use serde_json::json;
 use std::fs::File;
 use std::io::{Read, Write, stdin};
@@ -25,9 +26,7 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     let (remote, mut paths) = resolve::all(&args.remote, &given).await?;
     let items: Vec<_> = items.into_iter().map(|item| item.map(|given| (given, paths.remove(0)))).collect();
     for item in &items {
-        if let TxnItem::Read((given, path), _) = item {
-            Box::pin(resolve::check_link(&remote, given, path)).await?;
-        }
+        Box::pin(check_given(&remote, item)).await?;
     }
     let items: Vec<_> = items.into_iter().map(|item| item.map(|(_, path)| path)).collect();
     let (mut transaction, mut targets, mut reads) = (Transaction::new(), Vec::new(), Vec::new());
@@ -73,6 +72,17 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
         show(Some(committed.index), &files, output)
     };
     remote.with_tree(run).await
+}
+
+/// The checks that depend on how a path was given.
+async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> ExitResult {
+    match item {
+        TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
+        TxnItem::Rename((given_from, from), (given_to, _)) => {
+            resolve::check_target(remote, (given_from, from), given_to).await
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {

@@ -65,6 +65,7 @@ async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath
 /// `keelfs mv`
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
+    Box::pin(resolve::check_target(&remote, (&args.from, &paths[0]), &args.to)).await?;
     let to = remote.with_tree(async |client| rename(client, &paths[0], &paths[1]).await).await?;
     confirm(output, &to, "moved")
 }

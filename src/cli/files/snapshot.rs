@@ -37,6 +37,9 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(remote, given).await?;
     if let Restore(args) = &subcommand {
         Box::pin(resolve::check_link(&remote, &args.path, &paths[0])).await?;
+        if let Some(to) = &args.to {
+            Box::pin(resolve::check_target(&remote, (&args.path, &paths[0]), to)).await?;
+        }
     }
     let work = async |tree: &Client| match &subcommand {
         Create(args) => {

@@ -27,3 +27,8 @@ fn each_spelling_on_each_mount_or_its_advice_reaches_the_meant_file() {
 fn a_mount_names_its_cluster_and_grants_no_rights() {
     script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("paths/clusters.sh"));
 }
+
+#[test]
+fn a_directory_of_this_machine_is_no_target_for_a_relative_source() {
+    script(&Cluster::start(1, [1]), include_str!("paths/targets.sh"));
+}
