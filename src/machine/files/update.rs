@@ -1,7 +1,7 @@
 //! Updates a file with a filter: read, run the command, compare and swap, and repeat after a conflict.
 //!
-//! Only the last step of a try changes anything, and signals are blocked during that step. So a signal that ends this
-//! process has left the file unchanged.
+//! Only the last step of a try changes anything, and signals are blocked during that step. So if a signal ends this
+//! process, keelfs has not changed the file.
 
 use super::draft::{self, Draft};
 use super::filter::Filtered;
@@ -280,7 +280,7 @@ impl Update {
             _ => (Exit::Failed, plain(why)),
         };
         let ends_with_hint = why.ends_with('?');
-        self.error(exit, &if ends_with_hint { why } else { format!("{why}; nothing was changed") })
+        self.error(exit, &if ends_with_hint { why } else { format!("{why}; keelfs has changed nothing") })
     }
 
     /// Whether the file is on a read-only mount, or in a snapshot.

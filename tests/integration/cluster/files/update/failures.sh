@@ -18,7 +18,7 @@ is_unchanged() {
 
 UPDATE=(keelfs update)
 for file in mnt1/d/file mnt1/d/new; do
-    fails 1 'exit code 7; nothing was changed' "$file" --create -- sh -c 'echo half; exit 7'
+    fails 1 'exit code 7; keelfs has changed nothing' "$file" --create -- sh -c 'echo half; exit 7'
     fails 1 'killed by signal 9' "$file" --create -- sh -c 'echo half; kill -9 $$'
     fails 1 'cannot be started' "$file" --create -- no-such-program
     fails 1 'limited to 64M' "$file" --create -- yes

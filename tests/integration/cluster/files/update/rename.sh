@@ -38,7 +38,7 @@ chown 1000:1000 mnt1/open/{own,hidden,ephemeral} mnt1/closed
 setfattr -n trusted.level -v 3 mnt1/open/hidden
 set_attribute ephemeral session mnt1/open/ephemeral
 for file in mnt1/open/{foreign,hidden,ephemeral} mnt1/closed; do
-    refused 'without --rename; nothing was changed' as_user "$file"
+    refused 'without --rename; keelfs has changed nothing' as_user "$file"
     is old cat "$file"
 done
 as_user mnt1/open/own

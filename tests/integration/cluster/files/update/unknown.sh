@@ -21,6 +21,6 @@ is 1 grep -c '' runs
 soon cat mnt/file
 case $(on_one_line cat mnt/file) in
     'old new') has_said 'it is unknown whether the update was made' ;;
-    old) grep -e 'it is unknown whether' -e 'nothing was changed' said ;;
+    old) grep -e 'it is unknown whether' -e 'keelfs has changed nothing' said ;;
     *) false ;;
 esac
