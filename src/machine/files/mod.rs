@@ -4,6 +4,7 @@
 
 mod draft;
 mod filter;
+mod refusals;
 mod swap;
 pub mod sync;
 pub mod update;

@@ -4,7 +4,7 @@
 //! process, keelfs has not changed the file.
 
 use super::draft::{self, Draft};
-use super::filter::Filtered;
+use super::refusals::Refusals;
 use super::swap::Swap;
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
@@ -19,7 +19,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
@@ -27,8 +27,6 @@ const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
-const REPORT_LINES_MAX: usize = 3;
-const REPORT_BYTES_MAX: usize = 1024;
 const FILTER_ADVICE: &str = "It must be a filter, which reads the content from standard input and prints the new content, \
     such as `sed s/a/b/` or `sed d`, without the file's name. If the command has edited the file itself, that edit \
     stays; run such commands under `flock` instead";
@@ -71,14 +69,14 @@ impl Update {
     pub fn run(&self) -> ExitResult<u32> {
         let began = Instant::now();
         let mut tries = 0_u32;
-        let mut edited_bytes = 0;
+        let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
         loop {
             let try_began = Instant::now();
             tries = tries.saturating_add(1);
-            let (exit, why) = match self.prepare(&mut edited_bytes).and_then(|swap| self.swap_without_signals(swap)) {
+            let (exit, why) = match self.prepare(&mut refusals).and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
-                    let who = if edited_bytes > 0 { "the command itself or others" } else { "others" };
+                    let who = if refusals.may_have_edited() { "the command itself or others" } else { "others" };
                     (Exit::VersionMismatch, format!("{who} have changed it during each of {tries} tries"))
                 }
                 Err(Miss::Crowded) => {
@@ -98,7 +96,7 @@ impl Update {
         }
     }
 
-    fn prepare(&self, edited_bytes: &mut u64) -> Result<Swap, Miss> {
+    fn prepare(&self, refusals: &mut Refusals) -> Result<Swap, Miss> {
         let file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
@@ -120,7 +118,7 @@ impl Update {
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
-        let new = self.filter(&old, edited_bytes)?;
+        let new = self.filter(&old, refusals)?;
         if self.renames {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
@@ -144,7 +142,8 @@ impl Update {
                 opened => File::from(opened?),
             };
         check_on_keelfs(&file, &self.path)?;
-        let new = self.filter(b"", &mut 0)?;
+        let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
+        let new = self.filter(b"", &mut refusals)?;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
@@ -152,69 +151,18 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
-    /// `edited_bytes`: what the command may have written to the file in the previous try.
-    fn filter(&self, old: &[u8], edited_bytes: &mut u64) -> Result<Vec<u8>, Miss> {
-        let Filtered { output, has_read, other_bytes } = filter::run(&self.command, old, self.bytes_max())?;
-        let is_silent = !has_read && output.is_empty();
-        if is_silent && !old.is_empty() {
-            return Err(Miss::NoFilter("has neither read nor printed anything, which would empty the file"));
-        }
-        // A formatter such as `rustfmt -v FILE` writes in one try, and finds nothing to do in the next one. A filter that
-        // only meets a rival has its pipes and messages in each try.
-        let is_formatter = other_bytes < (*edited_bytes).min(old.len() as u64) / 2;
-        let is_named = !has_read && self.is_named_by_command();
-        *edited_bytes = if !has_read && self.seems_edited(old, other_bytes) { other_bytes } else { 0 };
-        if is_formatter || (is_silent && *edited_bytes > 0) {
-            return Err(Miss::NoFilter("seems to write to the file"));
-        }
-        if is_named && self.is_report(old, &output) {
-            return Err(Miss::NoFilter("has printed only a message about the file"));
-        }
+    fn filter(&self, old: &[u8], refusals: &mut Refusals) -> Result<Vec<u8>, Miss> {
+        let filtered = filter::run(&self.command, old, self.bytes_max())?;
+        refusals.check(old, &filtered).map_err(Miss::NoFilter)?;
         let file = shell_word(&self.path);
-        if output.is_empty() && !old.is_empty() {
+        if filtered.output.is_empty() && !old.is_empty() {
             warn(&format!("the command has printed nothing, so {file} becomes empty"));
-        } else if is_named {
+        } else if !filtered.has_read && refusals.is_named_by_command() {
             warn(&format!(
                 "the command's output replaces {file}; a filter reads standard input, and needs no file name"
             ));
         }
-        Ok(output)
-    }
-
-    fn is_named_by_command(&self) -> bool {
-        if self.command.first().map(Path::new).is_some_and(|path| path.ends_with("echo") || path.ends_with("printf")) {
-            return false;
-        }
-        let mut words = self.command.iter().skip(1).map(Path::new);
-        words.any(|word| {
-            word.file_name() == self.path.file_name() && word.canonicalize().ok() == self.path.canonicalize().ok()
-        })
-    }
-
-    /// As `md5sum FILE` or `prettier --write FILE` print it: a few new lines with the file's name, which comes neither
-    /// from the content nor from another argument.
-    fn is_report(&self, old: &[u8], output: &[u8]) -> bool {
-        let name = self.path.file_name().unwrap_or_default().as_bytes();
-        let is_short = |text: &[u8]| text.len() <= REPORT_BYTES_MAX && lines(text).count() <= REPORT_LINES_MAX;
-        if !is_short(output) || !has_word(output, name) || old.is_empty() {
-            return false;
-        }
-        // Source files often name themselves in a comment. But a name such as `state` may be a key of the content, and
-        // `jq -c` joins all lines.
-        let is_json = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
-        let stays_json = is_json(output) && is_json(old);
-        if (is_short(old) || self.path.extension().is_none() || stays_json) && has_word(old, name) {
-            return false;
-        }
-        let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
-        let arguments_with_name = self.command.iter().filter(|word| has_word(word.as_bytes(), name)).count();
-        lines(output).all(is_new) && arguments_with_name == 1
-    }
-
-    /// Whether the file has a new content, and the command has written enough for that.
-    fn seems_edited(&self, old: &[u8], other_bytes: u64) -> bool {
-        let read = || filter::read_content(open(&self.path, File::options().read(true))?, self.bytes_max());
-        other_bytes > 0 && read().is_ok_and(|now| now != old && other_bytes >= now.len() as u64)
+        Ok(filtered.output)
     }
 
     fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {
@@ -299,16 +247,6 @@ impl Update {
     fn error(&self, exit: Exit, why: &str) -> ExitError {
         ExitError::new(exit, format!("cannot update {}: {why}", printable(self.path.as_os_str().as_bytes())))
     }
-}
-
-fn has_word(text: &[u8], word: &[u8]) -> bool {
-    let is_boundary = |byte: Option<&u8>| byte.is_none_or(|byte| b" \t\n/:,'\"`()=".contains(byte));
-    let mut starts = (0..text.len()).filter(|start| text[*start..].starts_with(word));
-    starts.any(|start| is_boundary(text[..start].last()) && is_boundary(text.get(start + word.len())))
-}
-
-fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty())
 }
 
 fn refused(why: &str) -> Miss {

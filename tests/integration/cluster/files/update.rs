@@ -16,6 +16,11 @@ fn an_update_that_fails_changes_nothing() {
     script(&Cluster::start(1, [1]), include_str!("update/failures.sh"));
 }
 
+#[test]
+fn commands_that_are_evidently_no_filters_are_refused() {
+    script(&Cluster::start(1, [1]), include_str!("update/refusals.sh"));
+}
+
 /// Holds [A11].
 #[test]
 fn an_update_with_an_unknown_outcome_says_so_and_is_not_repeated() {

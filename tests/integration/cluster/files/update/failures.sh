@@ -85,18 +85,6 @@ done
 exits_with 3 keelfs update mnt1/d/file --timeout 0 -- sh -c 'echo mine; echo theirs >>mnt1/d/file'
 is 'old theirs' on_one_line cat mnt1/d/file
 
-# A command that edits the file itself runs once. Only a filter can empty the file.
-refused 'that edit stays' keelfs update mnt1/d/file -- sed -i s/old/older/ mnt1/d/file
-is 'older theirs' on_one_line cat mnt1/d/file
-says 'becomes empty' keelfs update mnt1/d/file -- sed d /dev/stdin
-keelfs update mnt1/d/file -- true
-refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'echo once >>mnt1/d/file'
-is once cat mnt1/d/file
-refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'grep -q edited "$0" || echo edited >"$0"; echo formatted' mnt1/d/file
-is edited cat mnt1/d/file
-refused 'that edit stays' keelfs update mnt1/d/file -- sh -c 'cd mnt1/d; grep -q again file || echo again >file; echo done'
-is again cat mnt1/d/file
-
 # A command that only reads the file by its name is repeated after a conflict.
 mkfifo pause
 { echo rival >mnt1/d/file; rm pause; touch pause; } 8>pause &
@@ -107,15 +95,3 @@ is rival cat mnt1/d/file
 crowd='import os; [os.setxattr("mnt1/d/file", "keelfs.stage", b"%d 0\n" % id) for id in range(4000)]; print("x" * 60_000_000)'
 exits_with 1 keelfs update mnt1/d/file --timeout 0 -- python3 -c "$crowd" 2>said
 has_said "the mount's memory"
-
-# A message about a file differs from a content that mentions the file.
-echo item >'mnt1/my list'
-refused 'only a message' keelfs update 'mnt1/my list' -- md5sum 'mnt1/my list'
-env -C mnt1 keelfs update 'my list' -- echo 'my list'
-keelfs update 'mnt1/my list' -- sed 's/^/# /' 'mnt1/my list'
-printf '%s\n' '// main.c' 1 2 3 >mnt1/main.c
-refused 'only a message' keelfs update mnt1/main.c -- wc mnt1/main.c
-refused 'only a message' keelfs update mnt1/main.c -- ls -Q mnt1/main.c
-printf '%s\n' '{' '"help": "see app.json first",' '"port": 80' '}' >mnt1/app.json
-keelfs update mnt1/app.json -- python3 -m json.tool --compact mnt1/app.json
-is '{"help":"see app.json first","port":80}' cat mnt1/app.json
