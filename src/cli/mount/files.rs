@@ -1,7 +1,7 @@
 //! `keelfs update` and `keelfs sync`.
 
 use crate::cli::args::{SyncArgs, UpdateArgs};
-use crate::cli::output::{Output, with_bytes};
+use crate::cli::output::{Output, confirm, with_bytes};
 use crate::machine::error::ExitResult;
 use crate::machine::files::{self, update::Update};
 use serde_json::{Value, json};
@@ -9,9 +9,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
-    let UpdateArgs { file, create, rename, ttl, timeout, command } = args;
-    let update =
-        Update { path: file, command, ttl_ns: ttl.map(|ttl| ttl.ns), may_create: create, renames: rename, timeout };
+    let UpdateArgs { file, create, rename, ttl, timeout, ignore_input, command } = args;
+    let update = Update {
+        path: file,
+        command,
+        ttl_ns: ttl.map(|ttl| ttl.ns),
+        may_create: create,
+        renames: rename,
+        timeout,
+        ignores_input: ignore_input,
+        ask: confirm,
+    };
     let tries = update.run()?;
     if output.json {
         // The update is made. A failure would tell the caller to repeat it.

@@ -7,6 +7,7 @@ mod filter;
 mod refusals;
 mod swap;
 pub mod sync;
+mod unread;
 pub mod update;
 
 use crate::client::TreePath;

@@ -51,7 +51,7 @@ impl<'a> Refusals<'a> {
         self.edited_bytes > 0
     }
 
-    pub fn is_named_by_command(&self) -> bool {
+    fn is_named_by_command(&self) -> bool {
         if self.command.first().map(Path::new).is_some_and(|path| path.ends_with("echo") || path.ends_with("printf")) {
             return false;
         }

@@ -4,8 +4,10 @@
 //! process, keelfs has not changed the file.
 
 use super::draft::{self, Draft};
+use super::filter::Filtered;
 use super::refusals::Refusals;
 use super::swap::Swap;
+use super::unread::{Ask, FILTER_ADVICE, Unread};
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
 use crate::limits::STAGED_CONTENT_BYTES_MAX;
@@ -27,9 +29,8 @@ const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
-const FILTER_ADVICE: &str = "It must be a filter, which reads the content from standard input and prints the new content, \
-    such as `sed s/a/b/` or `sed d`, without the file's name. If the command has edited the file itself, that edit \
-    stays; run such commands under `flock` instead";
+const EDIT_ADVICE: &str =
+    "If the command has edited the file itself, that edit stays; run such commands under `flock` instead";
 
 pub struct Update {
     pub path: PathBuf,
@@ -40,8 +41,11 @@ pub struct Update {
     pub may_create: bool,
     /// The name gets a new inode.
     pub renames: bool,
-    /// No try begins after this time.
+    /// No try begins after this time. The wait for an answer does not count.
     pub timeout: Duration,
+    /// The command need not read its input.
+    pub ignores_input: bool,
+    pub ask: Ask,
 }
 
 /// Why a try has not succeeded.
@@ -49,8 +53,8 @@ enum Miss {
     Conflict,
     /// The mount has no memory for a large content just now.
     Crowded,
-    /// What the command has done instead.
-    NoFilter(&'static str),
+    /// Why the command's output is not taken.
+    NoFilter(String),
     Unchanged(io::Error),
     Unknown(io::Error),
 }
@@ -67,13 +71,16 @@ impl From<io::Error> for Miss {
 impl Update {
     /// Returns the number of tries. Signals stay blocked, unless the file is certainly unchanged.
     pub fn run(&self) -> ExitResult<u32> {
-        let began = Instant::now();
-        let mut tries = 0_u32;
         let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
+        let mut unread = Unread::new(&self.path, self.ask);
+        let began = Instant::now();
+        let elapsed = |unread: &Unread| began.elapsed().saturating_sub(unread.waited);
+        let mut tries = 0_u32;
         loop {
-            let try_began = Instant::now();
+            let try_began = elapsed(&unread);
             tries = tries.saturating_add(1);
-            let (exit, why) = match self.prepare(&mut refusals).and_then(|swap| self.swap_without_signals(swap)) {
+            let prepared = self.prepare(&mut refusals, &mut unread);
+            let (exit, why) = match prepared.and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
                     let who = if refusals.may_have_edited() { "the command itself or others" } else { "others" };
@@ -83,21 +90,22 @@ impl Update {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
                 }
                 Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
-                Err(Miss::NoFilter(what)) => {
-                    return Err(self.error(Exit::Failed, &format!("the command {what}. {FILTER_ADVICE}")));
+                Err(Miss::NoFilter(why)) => {
+                    return Err(self.error(Exit::Failed, &format!("{why}. {FILTER_ADVICE}. {EDIT_ADVICE}")));
                 }
                 Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
             };
-            let left = self.timeout.saturating_sub(began.elapsed());
+            let left = self.timeout.saturating_sub(elapsed(&unread));
             if left.is_zero() {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
-            std::thread::sleep(random_pause(try_began.elapsed(), tries).min(left));
+            let try_time = elapsed(&unread).saturating_sub(try_began);
+            std::thread::sleep(random_pause(try_time, tries).min(left));
         }
     }
 
-    fn prepare(&self, refusals: &mut Refusals) -> Result<Swap, Miss> {
-        let file = match open(&self.path, File::options().read(true)) {
+    fn prepare(&self, refusals: &mut Refusals, unread: &mut Unread) -> Result<Swap, Miss> {
+        let mut file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
         };
@@ -118,7 +126,16 @@ impl Update {
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
-        let new = self.filter(&old, refusals)?;
+        let Filtered { output: new, has_read, .. } = self.filter(&old, refusals)?;
+        let is_doubtful = !has_read && !old.is_empty() && !self.ignores_input;
+        if is_doubtful && unread.is_typed {
+            // A person may think for hours. An open file would keep the mount busy, and a removed file on the disks.
+            drop(file);
+            unread.confirm(&new).map_err(Miss::NoFilter)?;
+            file = self.reopen(expected).ok_or(Miss::Conflict)?;
+        } else if is_doubtful {
+            unread.warn_once();
+        }
         if self.renames {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
@@ -126,6 +143,12 @@ impl Update {
             Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::Crowded),
             prepared => Ok(prepared?),
         }
+    }
+
+    /// `None` unless the file still has this version. The next try finds out what has happened instead.
+    fn reopen(&self, expected: u64) -> Option<File> {
+        let file = open(&self.path, File::options().read(true)).ok()?;
+        (version(&file).ok()? == expected).then_some(file)
     }
 
     fn prepare_new(&self) -> Result<Swap, Miss> {
@@ -143,7 +166,7 @@ impl Update {
             };
         check_on_keelfs(&file, &self.path)?;
         let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
-        let new = self.filter(b"", &mut refusals)?;
+        let new = self.filter(b"", &mut refusals)?.output;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
@@ -151,18 +174,13 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
-    fn filter(&self, old: &[u8], refusals: &mut Refusals) -> Result<Vec<u8>, Miss> {
+    fn filter(&self, old: &[u8], refusals: &mut Refusals) -> Result<Filtered, Miss> {
         let filtered = filter::run(&self.command, old, self.bytes_max())?;
-        refusals.check(old, &filtered).map_err(Miss::NoFilter)?;
-        let file = shell_word(&self.path);
+        refusals.check(old, &filtered).map_err(|what| Miss::NoFilter(format!("the command {what}")))?;
         if filtered.output.is_empty() && !old.is_empty() {
-            warn(&format!("the command has printed nothing, so {file} becomes empty"));
-        } else if !filtered.has_read && refusals.is_named_by_command() {
-            warn(&format!(
-                "the command's output replaces {file}; a filter reads standard input, and needs no file name"
-            ));
+            warn(&format!("the command has printed nothing, so {} becomes empty", shell_word(&self.path)));
         }
-        Ok(filtered.output)
+        Ok(filtered)
     }
 
     fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {

@@ -21,6 +21,31 @@ fn commands_that_are_evidently_no_filters_are_refused() {
     script(&Cluster::start(1, [1]), include_str!("update/refusals.sh"));
 }
 
+#[test]
+fn a_script_is_warned_of_unread_input_and_of_an_empty_result() {
+    script(&Cluster::start(1, [1]), include_str!("update/warnings.sh"));
+}
+
+fn at_a_prompt(text: &str) {
+    script(&Cluster::start(1, [1]), &[include_str!("update/prompt.sh"), text].concat());
+}
+
+/// Holds [A11].
+#[test]
+fn only_a_typed_update_asks_about_unread_input() {
+    at_a_prompt(include_str!("update/question.sh"));
+}
+
+#[test]
+fn sudo_and_su_do_not_change_who_is_asked() {
+    at_a_prompt(include_str!("update/other-user.sh"));
+}
+
+#[test]
+fn the_wait_for_an_answer_does_not_count_towards_the_timeout() {
+    at_a_prompt(include_str!("update/thinking.sh"));
+}
+
 /// Holds [A11].
 #[test]
 fn an_update_with_an_unknown_outcome_says_so_and_is_not_repeated() {

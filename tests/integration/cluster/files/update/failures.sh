@@ -88,7 +88,7 @@ is 'old theirs' on_one_line cat mnt1/d/file
 # A command that only reads the file by its name is repeated after a conflict.
 mkfifo pause
 { echo rival >mnt1/d/file; rm pause; touch pause; } 8>pause &
-says 'needs no file name' keelfs update mnt1/d/file -- sh -c 'cat "$0" pause | cat' mnt1/d/file
+says 'has not read its input' keelfs update mnt1/d/file -- sh -c 'cat "$0" pause | cat' mnt1/d/file
 is rival cat mnt1/d/file
 
 # Other programs have used up the memory for parts. Each id counts as 64 KiB.

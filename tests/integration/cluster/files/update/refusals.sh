@@ -21,7 +21,8 @@ END
 }
 
 table | sed 's/ *! */!/g' >rows
-for flag in '' --rename; do
+# --ignore-input ends only the question and the warning.
+for flag in '' --rename --ignore-input; do
     while IFS='!' read -r name before command refusal after; do
         printf %b "$before" >"mnt1/$name"
         update="cd mnt1 && keelfs update '$name' $flag -- $command"

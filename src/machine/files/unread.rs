@@ -1,0 +1,102 @@
+//! A command has not read its input, and its output would replace a content. That is right for `echo new`, but the
+//! output of `ruff format FILE` is only a message. Only the user knows, so a person is asked, and a script is warned.
+
+use crate::machine::console::warn;
+use crate::machine::error::ExitResult;
+use crate::text::{printable, size};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
+use std::io::{IsTerminal, stderr};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const SHOWN_LINES_MAX: usize = 5;
+const SHOWN_LINE_BYTES_MAX: usize = 100;
+pub const FILTER_ADVICE: &str = "The command must be a filter, which reads standard input and prints the new content, \
+    such as `sed s/a/b/` or `sed d`. Many programs need `-` in place of the file's name, as in `ruff format -`";
+const FLAG_ADVICE: &str = "if the output is meant to be the content, add --ignore-input";
+
+/// Asks a question on standard error. `None`: standard input is not a terminal.
+pub type Ask = fn(&str) -> ExitResult<Option<bool>>;
+
+/// What the user has been told during the tries of one update.
+pub struct Unread {
+    file: String,
+    ask: Ask,
+    pub is_typed: bool,
+    /// For answers.
+    pub waited: Duration,
+    /// The description of the latest output that the person has accepted.
+    accepted: Option<String>,
+    has_warned: bool,
+}
+
+impl Unread {
+    pub fn new(path: &Path, ask: Ask) -> Unread {
+        let file = printable(path.as_os_str().as_bytes());
+        let is_typed = is_typed().unwrap_or(false);
+        Unread { file, ask, is_typed, waited: Duration::ZERO, accepted: None, has_warned: false }
+    }
+
+    pub fn warn_once(&mut self) {
+        if !self.has_warned {
+            let file = &self.file;
+            warn(&format!(
+                "the command has not read its input, and its output replaces {file}; {FLAG_ADVICE}. {FILTER_ADVICE}"
+            ));
+        }
+        self.has_warned = true;
+    }
+
+    /// A yes holds for what was shown. So a later try asks again only if its output looks different. The error says why
+    /// the output is not taken.
+    pub fn confirm(&mut self, output: &[u8]) -> Result<(), String> {
+        let shown = describe(output);
+        let event = match &self.accepted {
+            Some(accepted) if *accepted == shown => return Ok(()),
+            Some(_) => "The file has changed meanwhile, so the command has run again",
+            None => "The command has not read its input",
+        };
+        let question = format!("{event}. {shown}Replace the content of {} with this output?", self.file);
+        let began = Instant::now();
+        // Nobody would see a question in a file.
+        let answer = if stderr().is_terminal() { (self.ask)(&question) } else { Ok(None) };
+        self.waited += began.elapsed();
+        let why = match answer.map_err(|error| error.message)? {
+            Some(true) => {
+                self.accepted = Some(shown);
+                return Ok(());
+            }
+            Some(false) => "you have not accepted its output",
+            None => "a redirection prevents the question about its output",
+        };
+        Err(format!("the command has not read its input, and {why}; {FLAG_ADVICE}"))
+    }
+}
+
+/// The size and the first lines, without control characters.
+fn describe(output: &[u8]) -> String {
+    let mut text = format!("Its output ({}) begins:\n", size(output.len() as u64));
+    let lines = output.strip_suffix(b"\n").unwrap_or(output).split(|byte| *byte == b'\n');
+    for line in lines.take(SHOWN_LINES_MAX) {
+        let start = &line[..line.len().min(SHOWN_LINE_BYTES_MAX)];
+        let rest = if start.len() < line.len() { "..." } else { "" };
+        text += &format!("  | {}{rest}\n", printable(start));
+    }
+    text
+}
+
+/// A shell with job control gives a typed command a process group of its own, and the terminal. The commands of a script
+/// share the script's group. The leader of a session has no shell above it, as with `docker run -t`.
+fn is_typed() -> Option<bool> {
+    let mut command = Stat::from_file("/proc/self/stat").ok()?;
+    loop {
+        let parent = Stat::from_file(format!("/proc/{}/stat", command.ppid)).ok()?;
+        // These programs may give their command a new group and terminal, even in a script. So their own group decides.
+        if !matches!(parent.comm.as_str(), "sudo" | "su" | "runuser") {
+            return Some(command.pgrp == command.pid && command.tpgid == command.pid && command.session != command.pid);
+        }
+        command = parent;
+    }
+}
