@@ -31,6 +31,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const NEW_MODE: u32 = 0o666;
 const EDIT_ADVICE: &str =
     "If the command has edited the file itself, that edit stays; run such commands under `flock` instead";
+const NO_INPUT_RESULT: &str =
+    "is empty; a program such as jq prints nothing for an empty input, so give the file a first content, such as {}";
 
 pub struct Update {
     pub path: PathBuf,
@@ -177,8 +179,10 @@ impl Update {
     fn filter(&self, old: &[u8], refusals: &mut Refusals) -> Result<Filtered, Miss> {
         let filtered = filter::run(&self.command, old, self.bytes_max())?;
         refusals.check(old, &filtered).map_err(|what| Miss::NoFilter(format!("the command {what}")))?;
-        if filtered.output.is_empty() && !old.is_empty() {
-            warn(&format!("the command has printed nothing, so {} becomes empty", shell_word(&self.path)));
+        if filtered.output.is_empty() {
+            let file = shell_word(&self.path);
+            let result = if old.is_empty() { NO_INPUT_RESULT } else { "becomes empty" };
+            warn(&format!("the command has printed nothing, so {file} {result}"));
         }
         Ok(filtered)
     }

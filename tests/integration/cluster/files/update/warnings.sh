@@ -23,7 +23,10 @@ for flag in '' --rename; do
     is 1 grep -c 'has not read its input' said
     rm pause
 
-    # An empty result for a file with content.
+    # An empty result for a file with content, an empty file, and a missing file.
     says 'mnt1/f becomes empty' updates -- sed d
+    says 'mnt1/f is empty' updates -- sed s/a/b/
+    rm mnt1/f
+    says 'mnt1/f is empty' updates --create -- sed s/a/b/
     is '' cat mnt1/f
 done
