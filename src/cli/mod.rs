@@ -8,10 +8,11 @@
 //! |---|---|---|
 //! | 1 | `output` `modes` `paths` | text and JSON, the modes of copies, slashes and links in paths |
 //! | 2 | `args` | the arguments and help texts of all subcommands |
-//! | 3 | `config` `find` `resolve` `hints` | the file with the flags of `serve`; the cluster, node and paths that the arguments mean |
+//! | 3 | `config` `find` `resolve` `access` `hints` | the file with the flags of `serve`; the cluster, node and paths that the arguments mean |
 //! | 4 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 5 | `mount` `node` `cluster` | subcommands for mounts; for nodes and their keys; for a cluster on this machine |
 
+mod access;
 mod args;
 mod cluster;
 mod config;

@@ -1,5 +1,6 @@
 //! `keelfs lock`
 
+use crate::cli::access::{self, Change};
 use crate::cli::args::values::duration;
 use crate::cli::args::{DEFAULT_TIMEOUT, LockArgs};
 use crate::cli::{paths, resolve};
@@ -16,6 +17,10 @@ pub fn lock(args: LockArgs) -> ExitResult {
     let code = block_on(async {
         let given = [&args.path].into_iter().chain(args.publish.iter().map(|(path, _)| path));
         let (remote, paths) = resolve::all(&args.remote, given).await?;
+        access::check(&remote, &args.path, &paths[0], Change::Create).await?;
+        for ((given, _), path) in args.publish.iter().zip(&paths[1..]) {
+            access::check(&remote, given, path, Change::Unlink).await?;
+        }
         remote.with_all_nodes(async |tree| run(tree, &args, &paths[0], &paths[1..]).await).await
     })?;
     job::exit(code)

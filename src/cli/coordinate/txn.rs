@@ -1,6 +1,7 @@
 //! `keelfs txn`
 
 use super::watch::escaped;
+use crate::cli::access::{self, Change};
 use crate::cli::args::{GivenPath, TxnArgs, TxnItem};
 use crate::cli::files::ttl::warn_of_removal;
 use crate::cli::output::{Output, with_path};
@@ -78,10 +79,14 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
 async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> ExitResult {
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
-        TxnItem::Rename((given_from, from), (given_to, _)) => {
-            resolve::check_target(remote, (given_from, from), given_to).await
+        TxnItem::Rename((given_from, from), (given_to, to)) => {
+            resolve::check_target(remote, (given_from, from), given_to).await?;
+            access::check_moved(remote, given_from, from, to).await?;
+            access::check(remote, given_to, to, Change::Unlink).await
         }
-        _ => Ok(()),
+        TxnItem::Write((given, path), _) => access::check(remote, given, path, Change::Write).await,
+        TxnItem::Remove((given, path)) => access::check(remote, given, path, Change::Unlink).await,
+        TxnItem::IfVersion(..) | TxnItem::IfToken(..) => Ok(()),
     }
 }
 

@@ -3,6 +3,7 @@
 use super::input::Input;
 use super::stat::show_version;
 use super::ttl::{warn_of_removal, warn_of_snapshots};
+use crate::cli::access::{self, Change};
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{modes, paths, resolve};
@@ -58,8 +59,9 @@ pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, Some(args.version), output).await
 }
 
-async fn put(path: &GivenPath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
-    let (remote, path) = &resolve::path(&args.remote, path).await?;
+async fn put(given: &GivenPath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
+    let (remote, path) = &resolve::path(&args.remote, given).await?;
+    access::check(remote, given, path, Change::Write).await?;
     let input = Input::open(&args.file)?;
     let options = WriteOptions::new();
     let options = args.ttl.map_or(options, |ttl| options.ttl(Duration::from_nanos(ttl.ns)));

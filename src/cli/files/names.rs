@@ -1,6 +1,7 @@
 //! `keelfs ls`, `keelfs mkdir`, `keelfs mv` and `keelfs rm`.
 
 use super::stat::kind;
+use crate::cli::access::{self, Change};
 use crate::cli::args::{GivenPath, LsArgs, MkdirArgs, MvArgs, RmArgs};
 use crate::cli::output::{Output, for_stdout, with_path};
 use crate::cli::{paths, resolve};
@@ -43,6 +44,7 @@ async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Met
 /// `keelfs mkdir`
 pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    access::check(remote, &args.path, path, Change::Create).await?;
     let create = async |client: &Client| match parents {
         true => create_with_parents(client, &args.path, path).await,
         false => Ok(client.create_dir(path).await?),
@@ -66,12 +68,22 @@ async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
     Box::pin(resolve::check_target(&remote, (&args.from, &paths[0]), &args.to)).await?;
-    let to = remote.with_tree(async |client| rename(client, &paths[0], &paths[1]).await).await?;
+    let from = &paths[0];
+    let named = &paths[1];
+    let rename = async |client: &Client| {
+        let to = new_path(client, from, named).await?;
+        Box::pin(access::check_moved(&remote, &args.from, from, &to)).await?;
+        let change = if to == *named { Change::Unlink } else { Change::Write };
+        access::check(&remote, &args.to, named, change).await?;
+        client.rename(from, &to).await?;
+        Ok(to)
+    };
+    let to = remote.with_tree(rename).await?;
     confirm(output, &to, "moved")
 }
 
-/// As mv(1): into the target, if that is a directory. Returns the new path.
-async fn rename(client: &Client, from: &TreePath, named: &TreePath) -> ExitResult<TreePath> {
+/// As mv(1): into the target, if that is a directory.
+async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitResult<TreePath> {
     paths::check_source(client, from).await?;
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
@@ -87,7 +99,6 @@ async fn rename(client: &Client, from: &TreePath, named: &TreePath) -> ExitResul
         _ => named.clone(),
     };
     paths::check_target(client, from, &to).await?;
-    client.rename(from, &to).await?;
     Ok(to)
 }
 
@@ -96,6 +107,8 @@ pub async fn rm(args: RmArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let remove = async |client: &Client| {
         paths::check_source(client, path).await?;
+        let change = if args.recursive { Change::UnlinkAll } else { Change::Unlink };
+        access::check(remote, &args.at.path, path, change).await?;
         Ok(remove(client, path, &args).await?)
     };
     remote.with_tree(remove).await?;

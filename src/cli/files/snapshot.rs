@@ -2,6 +2,7 @@
 
 use super::restore::report;
 use super::stat::{kind, rfc3339};
+use crate::cli::access::{self, Change};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
 use crate::cli::output::{self, Output, columns, duration, for_stdout, with_path};
 use crate::cli::{paths, resolve};
@@ -39,6 +40,10 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         Box::pin(resolve::check_link(&remote, &args.path, &paths[0])).await?;
         if let Some(to) = &args.to {
             Box::pin(resolve::check_target(&remote, (&args.path, &paths[0]), to)).await?;
+        }
+        if !args.dry_run {
+            let (given, path) = args.to.as_ref().zip(paths.get(1)).unwrap_or((&args.path, &paths[0]));
+            access::check(&remote, given, path, Change::WriteAll).await?;
         }
     }
     let work = async |tree: &Client| match &subcommand {

@@ -1,6 +1,7 @@
 //! `keelfs ttl`
 
 use super::stat::kind;
+use crate::cli::access::{self, Change};
 use crate::cli::args::TtlArgs;
 use crate::cli::args::values::Ttl;
 use crate::cli::output::{self, Output, with_path};
@@ -20,6 +21,7 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     }
     let set_and_read = async |client: &Client| {
         if let Some(ttl) = args.duration {
+            access::check(cluster, &args.at.path, path, Change::Write).await?;
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
         let seconds = client.ttl(path).await?.map(|left| left.as_secs());

@@ -9,6 +9,7 @@ mod sources;
 
 use crate::archive::{Item, SavedSchedule};
 use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload};
+use crate::cli::access::{self, Change};
 use crate::cli::args::RestoreArgs;
 use crate::cli::output::{self, Output};
 use crate::cli::resolve;
@@ -25,6 +26,9 @@ pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     let (remote, mut paths) = resolve::all(&args.remote, &args.path).await?;
     let sources = sources::open_all(&args)?;
     let path = paths.pop().unwrap_or_else(TreePath::root);
+    if let Some(given) = args.path.as_ref().filter(|_| !args.dry_run) {
+        access::check(&remote, given, &path, Change::WriteAll).await?;
+    }
     remote.with_tree(async |tree| Box::pin(run(&remote, tree, (&args, &path), sources, output)).await).await
 }
 

@@ -32,3 +32,8 @@ fn a_mount_names_its_cluster_and_grants_no_rights() {
 fn a_directory_of_this_machine_is_no_target_for_a_relative_source() {
     script(&Cluster::start(1, [1]), include_str!("paths/targets.sh"));
 }
+
+#[test]
+fn a_path_through_a_mount_gets_no_change_that_the_mount_refuses() {
+    script(&Cluster::start(1, [1]), include_str!("paths/access.sh"));
+}
