@@ -3,7 +3,7 @@
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
 use crate::client::TreePath;
-use crate::fs::Ino;
+use crate::fs::{FileKind, Ino};
 use crate::machine::console::{for_stderr, shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::mounted_path::{Mount, MountedPath, local_target};
@@ -106,6 +106,18 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
         return Err(error(Exit::Usage, typed, "it is a symbolic link that leaves its mount; name the target"));
     }
     Ok(())
+}
+
+/// Where a subcommand looks that may report "none". A link has no locks, quotas or entries, so the report is of its
+/// target.
+pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult<TreePath> {
+    Box::pin(check_link(remote, given, path)).await?;
+    let tree = remote.tree().await?;
+    let real = tree.target_or_link(path).await.map_err(|error| error.during("find", path))?;
+    if tree.metadata(&real).await.is_ok_and(|found| found.kind() == FileKind::Symlink) {
+        warn(&format!("the symbolic link {path} leads to no file of the tree, and is not followed; name its target"));
+    }
+    Ok(real)
 }
 
 /// What the user has typed, if it has led to this path through a mount.

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
+    let path = &resolve::examined(remote, &args.path, path).await?;
     let found = all(&remote.tree().await?, path).await;
     let mut quotas = found.map_err(|failure| failed(path, &failure))?;
     quotas.sort_by(|a, b| a.path.cmp(&b.path));

@@ -16,7 +16,8 @@ use std::time::{Duration, UNIX_EPOCH};
 pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let (cluster, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     if args.recursive {
-        let all = cluster.with_tree(async |client| Ok(client.expiring_below(path).await?)).await?;
+        let real = &resolve::examined(cluster, &args.at.path, path).await?;
+        let all = cluster.with_tree(async |client| expiring(client, path, real).await).await?;
         return output.show(&Vec::from_iter(all.iter().map(expiring_json)), || expiring_table(&all));
     }
     let set_and_read = async |client: &Client| {
@@ -34,6 +35,16 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let seconds = cluster.with_tree(set_and_read).await?;
     let text = || seconds.map_or("none".into(), |seconds| seconds.to_string());
     output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
+}
+
+/// All that will expire at or below `real`, to which `path` leads. A link at the end of `path` has its own expiry.
+async fn expiring(client: &Client, path: &TreePath, real: &TreePath) -> ExitResult<Vec<Expiring>> {
+    let named = &client.real_directory(path).await?;
+    let mut all = client.expiring_below(real).await?;
+    if !named.as_ref().starts_with(real) {
+        all.extend(client.expiring_below(named).await?);
+    }
+    Ok(all)
 }
 
 /// What stays or expires although the result suggests otherwise. `set`: the new time to live.

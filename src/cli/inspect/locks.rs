@@ -24,10 +24,10 @@ type SessionLabels = BTreeMap<SessionId, String>;
 pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, &args.path).await?;
     let tree = remote.tree().await?;
-    let under = match paths.first() {
+    let under = match args.path.as_ref().zip(paths.first()) {
         None => Ino::ROOT,
-        Some(path) => {
-            let found = tree.resolve(path).await;
+        Some((given, path)) => {
+            let found = tree.resolve(&resolve::examined(&remote, given, path).await?).await;
             found.map_err(|failure| ExitError::call("list the locks of", path, &failure))?.ino
         }
     };

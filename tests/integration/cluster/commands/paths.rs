@@ -37,3 +37,8 @@ fn a_directory_of_this_machine_is_no_target_for_a_relative_source() {
 fn a_path_through_a_mount_gets_no_change_that_the_mount_refuses() {
     script(&Cluster::start(1, [1]), include_str!("paths/access.sh"));
 }
+
+#[test]
+fn a_report_looks_behind_a_link() {
+    script(&Cluster::start(1, [1]), include_str!("paths/reports.sh"));
+}
