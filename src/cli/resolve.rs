@@ -3,16 +3,17 @@
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
 use crate::client::TreePath;
-use crate::fs::{FileKind, Ino};
+use crate::fs::{FileKind, Ino, SNAPSHOTS_NAME};
 use crate::machine::console::{for_stderr, shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::mounted_path::{Mount, MountedPath, local_target};
+use crate::machine::mounted_path::{Mount, MountedPath, local_target, our_mounts};
 use crate::machine::remote::Remote;
 use crate::text::plain;
+use rustix::fs::Statx;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const OTHER_WAY: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
@@ -83,11 +84,25 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
         // The top of a scope always has the number of the root.
         let is_same = |ino: Ino| [ino.0, Ino::ROOT.0].contains(&found.directory_ino) || ino == Ino::ROOT;
         if !paths::inode(&remote.tree().await?, &directory).await?.is_some_and(is_same) {
-            let why = format!("its directory was moved or removed, or is in a snapshot; {OTHER_WAY}");
+            let moved = || format!("it or its directory was moved, removed or replaced; {OTHER_WAY}");
+            let why = in_snapshot(&path).unwrap_or_else(moved);
             return Err(error(Exit::NotFound, typed, &why));
         }
     }
     Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
+}
+
+/// The advice for a path below `.snapshots/NAME`, which only mounts have.
+fn in_snapshot(path: &TreePath) -> Option<String> {
+    let mut names = path.as_ref().iter();
+    let mut live: PathBuf = names.by_ref().take_while(|name| name.as_bytes() != SNAPSHOTS_NAME).collect();
+    let snapshot = shell_word(names.next()?.as_ref());
+    live.extend(names);
+    let live = shell_word(&live);
+    Some(format!(
+        "it is in a snapshot; give `{live} --snapshot {snapshot}` to read, ls or backup, or run `keelfs snapshot \
+         restore {snapshot} {live}`"
+    ))
 }
 
 /// For subcommands that follow a final link. Outside its mount, a link leads elsewhere than in the tree.
@@ -193,7 +208,13 @@ async fn is_root(remote: &Remote, here: &MountedPath) -> bool {
 }
 
 fn not_mounted(typed: &Path) -> ExitError {
-    error(Exit::Usage, typed, &format!("it is in no mount of keelfs; {OTHER_WAY}"))
+    let is_mounted = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
+    let advice = match local_target(typed).filter(is_mounted) {
+        Some(target) if paths::is_directory(&target) => "it is a symbolic link into one, so add a slash at its end",
+        Some(_) => "it is a symbolic link into one, so name its target",
+        None => OTHER_WAY,
+    };
+    error(Exit::Usage, typed, &format!("it is in no mount of keelfs; {advice}"))
 }
 
 fn unknown_origin(typed: &Path) -> ExitError {

@@ -183,7 +183,9 @@ pub fn check_is_file(file: &Attributes) -> Result {
     match file.kind {
         FileKind::File => Ok(()),
         FileKind::Directory => Err(Error::new(ErrorKind::IsADirectory, "is a directory")),
-        FileKind::Symlink => Err(Error::new(ErrorKind::WrongKind, "is a symbolic link, and links are not followed")),
+        FileKind::Symlink => {
+            Err(Error::new(ErrorKind::WrongKind, "is a symbolic link, and links are not followed; name its target"))
+        }
         _ => Err(Error::new(ErrorKind::WrongKind, "is not a regular file")),
     }
 }

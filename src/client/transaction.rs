@@ -163,6 +163,10 @@ impl Transaction {
                     Some((from, Change::RenameTo(to))) => {
                         error.during("move", &format!("{} to {}", shown(from), shown(to)))
                     }
+                    Some((path, Change::Write { .. })) if error.kind() == ErrorKind::WrongKind => {
+                        let why = "is a symbolic link or a special file; name a regular file; nothing was changed";
+                        Error::new(ErrorKind::WrongKind, why).during("write", &shown(path))
+                    }
                     Some((path, change)) => error.during(change.action(), &shown(path)),
                     None => error,
                 };

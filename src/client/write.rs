@@ -208,6 +208,11 @@ impl Client {
                 let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
                 Err(Failure::from(Refusal::VersionMismatch { current }).into())
             }
+            // The refusal does not name the kind.
+            Err(error) if error.kind() == ErrorKind::WrongKind => {
+                self.find(path).await?.as_ref().map_or(Ok(()), check_is_file)?;
+                Err(error)
+            }
             Ok(file) if options.ttl == Some(Duration::ZERO) => Ok(Metadata(self.end_inherited_expiry(file).await?)),
             written => written.map(Metadata),
         }

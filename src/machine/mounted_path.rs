@@ -97,7 +97,9 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     }
     let Some(mount) = Mount::of(&directory) else { return Ok(None) };
     let directory_ino = directory.metadata()?.ino();
-    let directory = link_to(&directory).read_link()?.strip_prefix(&mount.entry.path).map_err(io::Error::other)?.into();
+    // The kernel appends " (deleted)" to the path of a file without a name.
+    let nameless = |_| io::Error::other("it is a bind mount of a file that was removed or replaced; mount it again");
+    let directory = link_to(&directory).read_link()?.strip_prefix(&mount.entry.path).map_err(nameless)?.into();
     Ok(Some(MountedPath { mount, directory, directory_ino, rest, exists }))
 }
 

@@ -42,3 +42,8 @@ fn a_path_through_a_mount_gets_no_change_that_the_mount_refuses() {
 fn a_report_looks_behind_a_link() {
     script(&Cluster::start(1, [1]), include_str!("paths/reports.sh"));
 }
+
+#[test]
+fn the_error_for_an_unusable_path_says_how_to_go_on() {
+    script(&Cluster::start(1, [1]), include_str!("paths/advice.sh"));
+}
