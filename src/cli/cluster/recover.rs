@@ -1,4 +1,4 @@
-//! Recreates a missing or damaged `cluster.toml` from the data of the nodes.
+//! Recreates a missing `cluster.toml` from the data of the nodes.
 //!
 //! Settings that only this file had come from the arguments: the places and options of the mounts, and the ports for
 //! the cs733 protocol and for metrics.
@@ -12,7 +12,7 @@ use crate::net::NodeAddress;
 use crate::node::DataDirectory;
 use std::net::SocketAddr;
 
-/// Write the file again. A damaged one is renamed and kept.
+/// Write the file again.
 pub fn rebuild(args: &StartArgs) -> ExitResult {
     let dir = args.at.dir.canonicalize().context(|| format!("cannot open {}", args.at.dir.display()))?;
     let ids = ClusterDir::nodes_in(&dir);
@@ -36,15 +36,11 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
     };
     let mut cluster = ClusterDir { dir, config: ClusterConfig::new(id, nodes, false) };
     cluster.config.tls = cluster.all_keys().exists();
-    let file = cluster.config_file();
-    if file.exists() {
-        std::fs::rename(&file, cluster.damaged_file()).context(|| format!("cannot rename {}", file.display()))?;
-    }
     cluster.save()?;
     warn(&format!(
-        "{} was missing or damaged, and was written again from the data of the nodes; the places and options of the \
+        "{} was missing, and was written again from the data of the nodes; the places and options of the \
          mounts are lost: use --mount and -o if they were not those shown now",
-        file.display()
+        cluster.config_file().display()
     ));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `cluster.toml`: what `keelfs cluster` stores about a cluster, in the cluster's directory.
 //!
 //! ```text
-//! DIR/cluster.toml   this file; a damaged one is kept as cluster.toml.damaged
+//! DIR/cluster.toml   this file
 //! DIR/node-N/        data directory of node N
 //! DIR/node-N.log     log of node N
 //! DIR/node-N.pid     process of node N, only for users: the subcommands look in /proc
@@ -85,6 +85,13 @@ impl ClusterDir {
                 "cannot use {}: it has format {format}, this build reads {FORMAT}; use the build that wrote it",
                 file.display()
             ))),
+            // A typo must not cost the settings that only this file has, such as the option `ro`.
+            Err(Unusable::Damaged(why)) if !ClusterDir::nodes_in(dir).is_empty() => Err(ExitError::failed(format!(
+                "cannot use {}: {why}. Correct the file, and repeat this command. Or rename the file: `keelfs cluster \
+                 start --dir {}` then writes it again, without the places and options of the mounts",
+                file.display(),
+                shell_word(dir)
+            ))),
             Err(Unusable::Damaged(why)) => {
                 Err(ExitError::failed(format!("cannot use {}: {why}. {}", file.display(), advice(dir))))
             }
@@ -96,13 +103,9 @@ impl ClusterDir {
         rustix::fs::stat(self.config_file()).is_ok_and(|file| file.st_uid == rustix::process::geteuid().as_raw())
     }
 
-    /// Whether there are nodes, but the file is missing or damaged.
+    /// Whether there are nodes, but the file is missing.
     pub fn is_lost(dir: &Path) -> bool {
-        let unusable = match fs::read(dir.join(FILE)) {
-            Ok(text) => matches!(parse(&text), Err(Unusable::Damaged(_))),
-            Err(why) => why.kind() == std::io::ErrorKind::NotFound,
-        };
-        unusable && !ClusterDir::nodes_in(dir).is_empty()
+        matches!(dir.join(FILE).try_exists(), Ok(false)) && !ClusterDir::nodes_in(dir).is_empty()
     }
 
     /// The nodes whose data directories are in `dir`, whether or not the file lists them.
@@ -153,6 +156,7 @@ impl ClusterDir {
         self.dir.join(FILE)
     }
 
+    /// Releases up to 0.9.0 have kept an unusable file under this name.
     pub fn damaged_file(&self) -> PathBuf {
         self.dir.join("cluster.toml.damaged")
     }
@@ -262,11 +266,15 @@ struct Format {
 fn parse(text: &[u8]) -> Result<ClusterConfig, Unusable> {
     let damaged = |why: &str| Unusable::Damaged(why.to_string());
     let text = std::str::from_utf8(text).map_err(|_| damaged("it is not text"))?;
-    let Format { format } = toml::from_str(text).map_err(|why| damaged(why.message()))?;
+    let with_line = |why: toml::de::Error| {
+        let before = why.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        damaged(&format!("line {}: {}", before.matches('\n').count() + 1, why.message()))
+    };
+    let Format { format } = toml::from_str(text).map_err(with_line)?;
     if format != FORMAT {
         return Err(Unusable::Later(format));
     }
-    let config: ClusterConfig = toml::from_str(text).map_err(|why| damaged(why.message()))?;
+    let config: ClusterConfig = toml::from_str(text).map_err(with_line)?;
     let mut ids: Vec<_> = config.nodes.iter().map(|n| n.id).collect();
     ids.sort_unstable();
     ids.dedup();

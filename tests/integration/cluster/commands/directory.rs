@@ -1,7 +1,8 @@
 //! The directory of a local cluster: its name can be any bytes, and its lost files are restored.
 
+use crate::cluster::shell::script;
 use crate::common::process::{Finished, run};
-use crate::common::{PATIENCE, free_ports, keelfs, machine};
+use crate::common::{Cluster, PATIENCE, free_ports, keelfs, machine};
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -43,19 +44,18 @@ fn a_cluster_restarts_without_its_configuration_file() {
     let other = odd.run(&["start", "--base-port", &cs733]);
     assert!(other.stderr.contains("are fixed") && other.stderr.contains(&format!(":{}", base + 1)), "{}", other.stderr);
 
-    let file = odd.dir().join("cluster.toml");
-    for damage in [None, Some("format = 1\ncluster = ")] {
-        odd.run(&["stop", "--json"]).expect_success();
-        match damage {
-            None => fs::remove_file(&file).expect("it was there"),
-            Some(text) => fs::write(&file, text).expect("a write"),
-        }
-        let lost = odd.run(&["status"]);
-        assert!(lost.status.is_some_and(|status| status.code() == Some(1)), "{}", lost.stderr);
-        assert!(lost.stderr.contains("keelfs cluster start --dir"), "{}", lost.stderr);
-        odd.run(&["start", "--no-mount", "--cs733-base-port", &cs733]).expect_success();
-        odd.run(&["status"]).expect_success();
-    }
+    odd.run(&["stop", "--json"]).expect_success();
+    fs::remove_file(odd.dir().join("cluster.toml")).expect("it was there");
+    let lost = odd.run(&["status"]);
+    assert!(lost.status.is_some_and(|status| status.code() == Some(1)), "{}", lost.stderr);
+    assert!(lost.stderr.contains("keelfs cluster start --dir"), "{}", lost.stderr);
+    odd.run(&["start", "--no-mount", "--cs733-base-port", &cs733]).expect_success();
+    odd.run(&["status"]).expect_success();
     odd.run(&["destroy", "--yes", "--json"]).expect_success();
     assert!(!odd.dir().exists());
+}
+
+#[test]
+fn a_mistyped_configuration_file_is_refused_and_kept() {
+    script(&Cluster::start(1, [1]), include_str!("mistyped.sh"));
 }
