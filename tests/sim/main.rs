@@ -6,7 +6,8 @@
 //! `sim` checks that a seed replays exactly, then runs the seeds of `KEELFS_SEEDS` (`A..B`), or a few by default;
 //! `sim --seeds A..B` runs these seeds; `sim --bugs [NAME…]` checks that each deliberate bug, or these, are found;
 //! `sim --one SEED` runs one seed in this process, and with `KEELFS_SIM_TRACE` prints every event;
-//! `sim --full-node` runs only the script [`world::full_node`], with which `sim` begins.
+//! `sim --full-node` and `sim --hung-disk` run only the scripts [`world::full_node`] and [`world::hung_disk`], with which
+//! `sim` begins.
 //!
 //! Absent: scrubbing, and the kernel's side of the mounts. The chaos tests cover these.
 
@@ -64,6 +65,14 @@ fn start_logging() {
     std::thread::spawn(start).join().unwrap_or_else(|_| panic!("cannot start logging"));
 }
 
+fn play(story: &str, script: fn() -> invariants::Check) -> ExitCode {
+    note_panics();
+    start_logging();
+    let violation = script().err();
+    println!("{story} ... {}", violation.as_deref().unwrap_or("ok"));
+    if violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -75,13 +84,8 @@ fn main() -> ExitCode {
             println!("{}", report::line(&outcome));
             ExitCode::SUCCESS
         }
-        ["--full-node"] => {
-            note_panics();
-            start_logging();
-            let violation = world::full_node::play().err();
-            println!("a full node catches up with the witness ... {}", violation.as_deref().unwrap_or("ok"));
-            if violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
+        ["--full-node"] => play("a full node catches up with the witness", world::full_node::play),
+        ["--hung-disk"] => play("a node rejoins after its disk has hung", world::hung_disk::play),
         ["--bugs", names @ ..] => runner::bugs(names),
         ["--seeds", range] => runner::seeds(runner::range(range)),
         // Other arguments come from cargo and select single tests, which this program does not have.

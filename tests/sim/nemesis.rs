@@ -28,10 +28,6 @@ const ARMED_MS: u64 = 5_000;
 const HASTY_MS: u64 = 2_000;
 /// How long the first node of a relay is down. The others purge their logs meanwhile.
 const RELAY_MS: u64 = 4_000;
-/// How long a disk hangs, from and to. The leader gives up sending entries after about 10 s, and offers its snapshot.
-const HUNG_MS: (u64, u64) = (11_000, 18_000);
-/// By this time, the node with a hung disk has crashed, and has returned.
-pub const HUNG_DISK_END_MS: u64 = 2 * QUIET_MS + HUNG_MS.1;
 /// Longer than a session lives without a request.
 const AWAY_MS: (u64, u64) = (35_000, 45_000);
 /// Where a record holds the offset up to which its segment was durable.
@@ -91,8 +87,6 @@ pub enum Fault {
     /// The node with a small disk is down while its files are overwritten. Soon after its return, the node or the leader
     /// loses power. Only with [`ballast`].
     SmallDiskAway,
-    /// A node applies entries that its disk does not store, is offered a snapshot of them, and then crashes.
-    HungDisk,
     /// A new data node reaches only the witnesses, and one of them leads. Never planned: it follows a new node.
     WitnessLeads,
     /// A client machine is paused or cut off for longer than its session lives. Only in long runs.
@@ -179,7 +173,6 @@ enum Undo {
     /// The changes that this fault made to the network.
     Network(u64),
     SlowDisk(NodeId),
-    HungDisk(NodeId),
     FullDisk(NodeId),
     Strobe(NodeId, u64),
     /// The second node of a relay.
@@ -292,12 +285,6 @@ impl Nemesis {
     /// Let the node with a small disk miss changes, once the ballast has filled its disk.
     pub fn plan_absence(&mut self) {
         self.plan.push((self.rng.between(2 * QUIET_MS, 3 * QUIET_MS), Fault::SmallDiskAway));
-        self.plan.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
-    }
-
-    /// The run must last until [`HUNG_DISK_END_MS`].
-    pub fn plan_hung_disk(&mut self) {
-        self.plan.push((QUIET_MS, Fault::HungDisk));
         self.plan.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
     }
 
@@ -432,12 +419,6 @@ impl Nemesis {
         match undo {
             Undo::Network(fault) => on.network.repair(fault),
             Undo::SlowDisk(node) => node::of_mut(on.nodes, node).slow_ms = None,
-            Undo::HungDisk(node) => {
-                if node::of(on.nodes, node).has_hung_disk() {
-                    let power = self.rng.chance(50);
-                    self.crash(on, &[node], power);
-                }
-            }
             Undo::FullDisk(node) => node::of(on.nodes, node).restore_capacity(),
             Undo::SmallDiskBack => {
                 let node = leader(on.nodes).filter(|_| self.rng.chance(50)).unwrap_or(ballast::SMALL_NODE);
@@ -518,11 +499,6 @@ impl Nemesis {
             (Fault::AddMember | Fault::ReplaceMember | Fault::RemoveMember, _) => self.order(fault, on),
             (Fault::Relay, Some(_)) => self.relay(on, &up),
             (Fault::SmallDiskAway, _) => self.stop_small_node(on),
-            (Fault::HungDisk, Some(_)) => {
-                node::of_mut(on.nodes, any).hang_disk();
-                self.undo.push((os::now_ms() + self.rng.between(HUNG_MS.0, HUNG_MS.1), Undo::HungDisk(any)));
-                Attempt::Done
-            }
             (Fault::Resize, _) => self.resize(on),
             (Fault::HastyElection, Some(leader)) if up.len() >= 3 => self.elect_hastily(on, leader),
             (Fault::HastyTransfer, Some(leader)) if up.len() >= 3 => self.transfer_hastily(on, leader, &up),
@@ -899,7 +875,6 @@ fn hosts_of(nodes: &[Node]) -> Vec<Host> {
 fn heal_disk(node: &mut Node) {
     node.cut_after_vote = false;
     node.slow_ms = None;
-    node.release_disk();
     node.restore_capacity();
     node.disk.halt_after(NEVER);
     node.disk.fail_sync_after(NEVER, libc::EIO);

@@ -319,19 +319,9 @@ impl Node {
         self.disk.set_capacity(self.capacity);
     }
 
-    /// The disk executes nothing more, until the process ends or [`Node::release_disk`] is called.
+    /// The disk executes nothing more, until the process ends.
     pub fn hang_disk(&mut self) {
         self.disk_busy_until_ms = u64::MAX;
-    }
-
-    pub fn has_hung_disk(&self) -> bool {
-        self.disk_busy_until_ms == u64::MAX
-    }
-
-    pub fn release_disk(&mut self) {
-        if self.has_hung_disk() {
-            self.disk_busy_until_ms = 0;
-        }
     }
 
     pub fn process(&self) -> Option<&Process> {

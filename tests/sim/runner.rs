@@ -164,6 +164,9 @@ pub fn bugs(names: &[&str]) -> ExitCode {
 
 /// A seed finds a bug if it reports one of the bug's violations, and nothing without the bug.
 fn is_found(bug: Bug) -> bool {
+    if bug == Bug::InstalledBeforeSync {
+        return is_found_by_script(bug, "--hung-disk");
+    }
     let (mut runs, mut found, mut others) = (0, None, BTreeMap::<String, u64>::new());
     run_all(1..BUG_SEEDS_MAX + 1, Some(bug), |seed, outcome| {
         runs += 1;
@@ -183,6 +186,19 @@ fn is_found(bug: Bug) -> bool {
     found.is_some()
 }
 
+fn is_found_by_script(bug: Bug, script: &str) -> bool {
+    let output = this_program().arg(script).env("KEELFS_BUG", format!("{bug:?}")).output();
+    let output = output.unwrap_or_else(|e| panic!("cannot start a run: {e}"));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let is_found = violations(bug).iter().any(|words| printed.contains(words)) && script_passes(script);
+    println!("{bug:?}: {}found by {script}: {}", if is_found { "" } else { "NOT " }, printed.trim_end());
+    is_found
+}
+
+fn script_passes(script: &str) -> bool {
+    this_program().arg(script).env_remove("KEELFS_BUG").status().is_ok_and(|status| status.success())
+}
+
 fn is_clean(seed: u64) -> bool {
     let outcome = run(seed, None);
     print(seed, &outcome);
@@ -191,7 +207,7 @@ fn is_clean(seed: u64) -> bool {
 
 /// What `cargo test` runs.
 pub fn tests() -> ExitCode {
-    if !this_program().arg("--full-node").status().is_ok_and(|status| status.success()) {
+    if !["--full-node", "--hung-disk"].into_iter().all(script_passes) {
         return ExitCode::FAILURE;
     }
     let given = std::env::var("KEELFS_SEEDS").ok().map(|text| range(&text));

@@ -3,34 +3,28 @@
 //! Random faults do not find this, because the next entry of a busy cluster syncs the commit index.
 
 use super::World;
+use super::script::{PIECE_BYTES, STEADY_NODE, piece};
 use crate::ballast::{SMALL_DISK_BYTES, SMALL_NODE};
-use crate::borrowers::{ensure, name, soon};
+use crate::borrowers::{name, soon};
 use crate::invariants::Check;
-use crate::{node, os};
+use crate::node;
 use bytes::Bytes;
-use futures_util::FutureExt;
-use keelfs::fs::{Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, NewNode};
+use keelfs::fs::{Command, Credentials, Expected, ExpiryChange, Ino, LogIndex};
 use keelfs::log::simulated::Survival;
 use keelfs::net::NodeId;
-use keelfs::proxy::{Failure, Freshness, Proxy};
-use keelfs::raft::Rewriting;
+use keelfs::proxy::Freshness;
 
 /// Has two data nodes and a witness, and no ballast.
 const SEED: u64 = 20;
-const LARGE_NODE: NodeId = 2;
+const LARGE_NODE: NodeId = STEADY_NODE;
 const WITNESS: NodeId = 3;
-const PIECE_BYTES: u32 = 80 << 10;
 /// The small disk holds one file of so many pieces, but not two.
 const PIECES: u64 = 66;
-const PATIENCE_MS: u64 = 30_000;
 /// Enough for several attempts to catch up.
 const ATTEMPTS_MS: u64 = 6_000;
 
 pub fn play() -> Check {
-    let mut world = World::new(SEED);
-    // Only the script changes files.
-    world.environment.rewriting = Rewriting::Off;
-    world.environment.history.with(|records| records.ending = true);
+    let mut world = World::scripted(SEED);
     world.until("the witness joins", |world| world.orders.has_set_up())?;
     node::of(&world.nodes, SMALL_NODE).disk.set_capacity(Some(SMALL_DISK_BYTES));
     let accounts = world.write("accounts", 6)?;
@@ -42,8 +36,7 @@ pub fn play() -> Check {
 
     world.empty("accounts");
     world.until("the small file is emptied", |world| world.knows_dead(LARGE_NODE, accounts.first_body))?;
-    let end_ms = os::now_ms() + ATTEMPTS_MS;
-    world.until("time passes", |_| os::now_ms() >= end_ms)?;
+    world.wait(ATTEMPTS_MS)?;
     let has_freed_in_vain = world.lacks(SMALL_NODE, accounts.first_body);
 
     // No later entry may be synced before the power fails.
@@ -72,52 +65,7 @@ pub fn play() -> Check {
     Ok(())
 }
 
-struct File {
-    ino: Ino,
-    first_body: LogIndex,
-}
-
-fn piece() -> Bytes {
-    vec![7; PIECE_BYTES as usize].into()
-}
-
 impl World {
-    fn until(&mut self, what: &str, holds: impl Fn(&World) -> bool) -> Check {
-        let end_ms = os::now_ms() + PATIENCE_MS;
-        while !holds(self) {
-            if os::now_ms() > end_ms {
-                return Err(format!("liveness: timeout before {what}"));
-            }
-            self.tick(false)?;
-        }
-        Ok(())
-    }
-
-    fn call<T, F>(&mut self, call: impl FnOnce(Proxy) -> F) -> Result<T, String>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, Failure>> + Send + 'static,
-    {
-        let call = call(self.proxies[0].clone());
-        let task = self.client_machines[0].within(&self.environment.network, 0, || tokio::spawn(call));
-        self.until("a call returns", |_| task.is_finished())?;
-        let result = task.now_or_never().and_then(Result::ok).ok_or("a call has panicked")?;
-        result.map_err(|failure| format!("a call has failed: {failure:?}"))
-    }
-
-    fn write(&mut self, file: &'static str, pieces: u64) -> Result<File, String> {
-        self.until("a node leads", |world| crate::nemesis::leader(&world.nodes).is_some())?;
-        let replica = node::of(&self.nodes, LARGE_NODE).replica().ok_or("the large node is down")?;
-        let ino = self.call(|proxy| async move { ensure(&proxy, Ino::ROOT, file.into(), NewNode::File).await })?;
-        let next = LogIndex(replica.holds().0 + 1);
-        for number in 0..pieces {
-            let command = Command::Write { ino, offset: number * u64::from(PIECE_BYTES), length: PIECE_BYTES };
-            self.call(|proxy| async move { proxy.submit(Credentials::default(), command, piece(), soon()).await })?;
-        }
-        let first_body = replica.state().live_bodies(next).next().ok_or("the file has no body")?;
-        Ok(File { ino, first_body })
-    }
-
     /// Delete all data of a file with one entry, without waiting.
     fn empty(&self, file: &str) {
         let (expected, expiry) = (Expected::Anything, ExpiryChange::Keep);
@@ -126,15 +74,6 @@ impl World {
         let proxy = self.proxies[0].clone();
         let submit = async move { proxy.submit(Credentials::default(), command, Bytes::new(), soon()).await };
         self.client_machines[0].within(&self.environment.network, 0, || drop(tokio::spawn(submit)));
-    }
-
-    fn stop(&mut self, id: NodeId, power: Option<Survival>) {
-        node::of_mut(&mut self.nodes, id).crash(&self.environment.network, power, u64::MAX);
-    }
-
-    fn start(&mut self, id: NodeId) -> Check {
-        node::of_mut(&mut self.nodes, id).state = node::NodeState::Down { until_ms: 0 };
-        self.until("a node starts", |world| node::of(&world.nodes, id).replica().is_some())
     }
 
     fn lacks(&self, id: NodeId, body: LogIndex) -> bool {

@@ -5,13 +5,15 @@
 //! phase has faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
 
 pub mod full_node;
+pub mod hung_disk;
+mod script;
 
 use crate::ballast;
 use crate::borrowers::Sleeper;
 use crate::clients::{self, History};
 use crate::history::Answered;
 use crate::invariants::{Check, Invariants, expiry, locks};
-use crate::nemesis::{HUNG_DISK_END_MS, LongFault, Nemesis, Targets};
+use crate::nemesis::{LongFault, Nemesis, Targets};
 use crate::network::{Host, Network, TICK_MS};
 use crate::node::{self, CLIENT_MACHINES, Environment, FIRST_NEWCOMER, Machine, NEWCOMERS_MAX, NODES, Node, NodeState};
 use crate::operator::{self, Orders};
@@ -125,8 +127,6 @@ impl World {
         let hosts: Vec<Host> = (1..FIRST_NEWCOMER + NEWCOMERS_MAX).collect();
         let safety_ms = *rng.pick(&[14_000, 20_000, 40_000]);
         let safety_ms = if away { AWAY_SAFETY_MS } else { safety_ms };
-        let has_hung_disk = seed % 11 == 4 && node::voter_count(seed) >= NODES && !away;
-        let safety_ms = if has_hung_disk { safety_ms.max(HUNG_DISK_END_MS) } else { safety_ms };
         let environment = Environment {
             seed,
             network: network.clone(),
@@ -159,9 +159,6 @@ impl World {
         }
         if world.has_ballast() {
             world.add_ballast();
-        }
-        if has_hung_disk {
-            world.nemesis.plan_hung_disk();
         }
         world
     }
