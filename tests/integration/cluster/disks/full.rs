@@ -308,7 +308,7 @@ fn a_disk_that_fills_up_below_write_behind_loses_nothing() {
 #[test]
 fn a_hung_leader_stays_if_its_successor_would_need_a_full_node() {
     let Some(setup) = SmallDisks::begin(3, [3], DISK_MIB) else { return };
-    setup.fill(3, &setup.cluster.at(1));
+    setup.fill(3, setup.cluster.at(1));
     let script = concat!(include_str!("slow/prelude.sh"), include_str!("full/hung-leader.sh"));
     crate::cluster::shell::script(&setup.cluster, script);
 }
