@@ -241,16 +241,16 @@ impl Client {
         // Data counts for the newest snapshot that has it, but all older snapshots may have it too.
         let newest = all.iter().rposition(|usage| usage.disk_bytes > 0)?;
         let keeping = &all[..=newest];
-        let entries = Vec::from_iter(all.iter().map(|usage| usage.snapshot.entry.clone()));
-        let staying = keeping.iter().map(|usage| &usage.snapshot).filter(|snapshot| snapshot.entry.stays(&entries));
-        let names = staying.map(Snapshot::name).collect::<Vec<_>>().join(", ");
-        if names.is_empty() {
-            return None;
-        }
+        let manual = keeping.iter().map(|usage| &usage.snapshot).filter(|snapshot| snapshot.schedule().is_none());
+        let names = manual.map(Snapshot::name).collect::<Vec<_>>().join(", ");
         let bytes = size(keeping.iter().map(|usage| usage.disk_bytes).sum());
-        Some(format!(
-            "snapshots keep {bytes} of deleted data, perhaps the last copy: `keelfs snapshot delete` frees that of {names}"
-        ))
+        // Only the nodes know which of the scheduled snapshots share that data.
+        if names.is_empty() {
+            return Some(format!(
+                "scheduled snapshots keep {bytes} of deleted data; if this lasts, see `keelfs status`"
+            ));
+        }
+        Some(format!("snapshots keep {bytes} of deleted data: `keelfs snapshot delete` frees that of {names}"))
     }
 
     pub(super) async fn about_snapshots<T>(&self, answer: Result<T, Failure>) -> Result<T> {

@@ -106,7 +106,7 @@ impl State {
         Ok(())
     }
 
-    fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
+    pub(crate) fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         if self.format >= SPARED_FORMAT { self.snapshots.newest_of_schedules(running) } else { BTreeSet::new() }
     }
 

@@ -130,14 +130,6 @@ pub struct SnapshotEntry {
     pub directory: Attributes,
 }
 
-impl SnapshotEntry {
-    /// Whether the cluster never deletes this snapshot to make room: it is manual, or the newest of its schedule.
-    #[doc(hidden)]
-    pub fn stays(&self, all: &[SnapshotEntry]) -> bool {
-        self.schedule.is_none() || !all.iter().any(|other| other.schedule == self.schedule && other.index > self.index)
-    }
-}
-
 /// What a snapshot has, and neither the newer ones nor the live tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotSize {

@@ -40,6 +40,18 @@ impl State {
         sizes
     }
 
+    /// The deleted data in the newest snapshot of each schedule. Other snapshots may have the same data.
+    pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
+        let spared = self.spared_snapshots(None);
+        let kept = self.kept_bodies(lengths);
+        let bytes_in = |tree: &State| {
+            let bodies = kept.iter().filter(|(body, _)| tree.derived.bodies.contains_key(body));
+            bodies.map(|(_, (_, bytes))| *bytes).fold(0, u64::saturating_add)
+        };
+        let snapshots = self.snapshots.all().iter().filter(|snapshot| spared.contains(&snapshot.record.index));
+        snapshots.map(|snapshot| (snapshot.record.index, bytes_in(&snapshot.tree))).collect()
+    }
+
     /// What rewrites may add to the charges. The last quarter of the limit is left to the changes of clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
         let limit = self.snapshots.counters.memory_bytes_max;

@@ -214,12 +214,29 @@ fn no_shortage_costs_the_newest_snapshot_of_a_schedule() {
     assert!(names.starts_with("rare 3 m2 ") && shortage == Some(Shortage::Count), "{names}: {shortage:?}");
 }
 
+#[test]
+fn a_spared_snapshot_counts_all_its_deleted_data_and_no_other() {
+    let mut fs = TestFs::with_newest_format();
+    let (shared, later) = (fs.file("shared"), fs.file("later"));
+    fs.write(shared, 0, 7);
+    fs.manage(SnapshotCommand::Schedule { name: name("rare"), every_ns: 3600 * SECOND, keep: 9 }).unwrap();
+    fs.scheduled("rare");
+    fs.write(later, 0, 200);
+    fs.schedule(9);
+    fs.scheduled("1");
+    fs.write(shared, 0, 7);
+    fs.write(later, 0, 200);
+    fs.scheduled("2");
+    assert_eq!(Vec::from_iter(fs.state.spared_bytes(&|_| None).into_values()), [7, 0]);
+}
+
 /// Nodes replay the entries of earlier releases.
 #[test]
 fn before_format_17_all_older_scheduled_snapshots_are_given_up() {
     let mut fs = TestFs::new();
     fs.propose(Command::Node(NodeCommand::Raise { format: 16 })).unwrap();
     let mut fs = with_two_schedules(fs);
+    assert!(fs.state.spared_bytes(&|_| None).is_empty());
     fs.manage(SnapshotCommand::GiveUp { through: LogIndex(fs.index) }).unwrap();
     assert_eq!((fs.snapshots(), fs.state.early_deletion()), (String::new(), None));
 }

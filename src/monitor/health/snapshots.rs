@@ -2,8 +2,10 @@
 
 use super::problem::{Problem, Severity};
 use super::work::value;
+use crate::limits::BODY_BYTES_MAX;
 use crate::text::size;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How long an early deletion is reported, for an operator who was away.
@@ -21,8 +23,8 @@ pub struct SnapshotsReport {
     pub manual: Vec<String>,
     pub schedules: Vec<String>,
     pub failing_schedules: Vec<String>,
-    /// The newest snapshots of the schedules, as far as they may keep deleted data.
-    spared: Vec<String>,
+    /// The deleted data in the newest snapshot of each schedule, by the name of the snapshot.
+    spared_bytes: BTreeMap<String, u64>,
     early_deletion: Option<EarlyDeletion>,
 }
 
@@ -59,7 +61,7 @@ impl SnapshotsReport {
                 .filter(|(_, fails)| *fails > 0)
                 .map(|(name, _)| name)
                 .collect(),
-            spared: named("spared_timestamp_seconds").map(|(name, _)| name).collect(),
+            spared_bytes: named("spared_bytes").collect(),
             early_deletion: early_deletion.map(|(full, seconds)| EarlyDeletion { full, seconds }),
         })
     }
@@ -78,10 +80,13 @@ impl SnapshotsReport {
     /// What to say if a disk is full.
     pub fn kept_space(&self) -> Option<Problem> {
         let bytes = size(self.disk_bytes);
-        let names = [&self.manual[..], &self.spared].concat().join(", ");
+        // Less would not make room for a write.
+        let spared = self.spared_bytes.iter().filter(|(_, bytes)| **bytes >= BODY_BYTES_MAX as u64);
+        let spared = spared.map(|(name, bytes)| format!("{name} with {}", size(*bytes)));
+        let names = Vec::from_iter(self.manual.iter().cloned().chain(spared)).join(", ");
         let what = format!("snapshots keep {bytes} of deleted data, and these are never given up: {names}");
-        let advice = "if deleting files frees too little, see `keelfs snapshot list`, copy what you need from a snapshot \
-                      to another disk, and use `keelfs snapshot delete`";
+        let advice = "if deleting files frees too little, copy what you need from such a snapshot to another disk. Then \
+                      use `keelfs snapshot delete` on it, and on the older snapshots that have the same files";
         (self.disk_bytes > 0 && !names.is_empty()).then(|| warning(what, advice))
     }
 

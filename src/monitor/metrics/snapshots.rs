@@ -14,15 +14,24 @@ const PAUSE_FACTOR: u32 = 100;
 
 /// The sizes that were counted last, and until when they are used.
 #[derive(Default)]
-pub struct Sizes(Mutex<(BTreeMap<LogIndex, SnapshotSize>, Option<Instant>)>);
+pub struct Sizes(Mutex<(Counted, Option<Instant>)>);
+
+#[derive(Clone, Default)]
+struct Counted {
+    sizes: BTreeMap<LogIndex, SnapshotSize>,
+    spared_bytes: BTreeMap<LogIndex, u64>,
+}
 
 impl Sizes {
-    fn of(&self, replica: &Replica) -> BTreeMap<LogIndex, SnapshotSize> {
+    fn of(&self, replica: &Replica) -> Counted {
         compute(|| {
             let (mut last, began) = (self.0.lock(), Instant::now());
             if last.1 <= Some(began) {
-                let sizes = replica.state().snapshot_sizes_with(&|index| replica.body_length(index));
-                *last = (sizes, Some(began + began.elapsed() * PAUSE_FACTOR));
+                let state = replica.state();
+                let lengths = &|index| replica.body_length(index);
+                let counted =
+                    Counted { sizes: state.snapshot_sizes_with(lengths), spared_bytes: state.spared_bytes(lengths) };
+                *last = (counted, Some(began + began.elapsed() * PAUSE_FACTOR));
             }
             last.0.clone()
         })
@@ -33,7 +42,7 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let state = replica.state();
     let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
     let settings = state.snapshot_settings();
-    let sizes = sizes.of(replica);
+    let Counted { sizes, spared_bytes } = sizes.of(replica);
     let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
     let disk = all.iter().map(|snapshot| size(snapshot).disk_bytes);
     let memory = all.iter().map(|snapshot| size(snapshot).memory_bytes);
@@ -47,11 +56,10 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let manual = all.iter().filter(|snapshot| snapshot.schedule.is_none());
     let help = "The same for each that no schedule has taken";
     writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(time))?;
-    // Data counts for the newest snapshot that has it, but all older snapshots may have it too.
-    let keeping = all.iter().rev().skip_while(|snapshot| size(snapshot).disk_bytes == 0);
-    let spared = keeping.filter(|snapshot| snapshot.schedule.is_some() && snapshot.stays(&all));
-    let help = "The same for the newest of each schedule, if it may keep deleted data";
-    writer.gauges("keelfs_tree_snapshot_spared_timestamp_seconds", help, "name", spared.map(time))?;
+    let spared =
+        |snapshot: &SnapshotEntry| Some((unicode(snapshot.name.as_bytes()), *spared_bytes.get(&snapshot.index)?));
+    let help = "Deleted data in the newest snapshot of each schedule";
+    writer.gauges("keelfs_tree_snapshot_spared_bytes", help, "name", all.iter().filter_map(spared))?;
     let deletion = state.early_deletion().map(|early| (label(early.shortage), early.time.seconds.max(0) as u64));
     let help = "When scheduled snapshots were last deleted to make room, and what was full";
     writer.gauges("keelfs_tree_snapshot_early_deletion_timestamp_seconds", help, "full", deletion)?;

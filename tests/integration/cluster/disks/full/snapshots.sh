@@ -48,7 +48,8 @@ soon fill second 20M
 
 # The disk fills up again. The other snapshots stay until the administrator deletes them.
 soon says 'never given up: precious, daily-' fill_and_show_status
-soon refused 'frees that of precious, daily-' keelfs write /more mnt1/second
+grep -E 'daily-[0-9-]+ with 8(\.[0-9])?M;' said
+soon refused 'frees that of precious' keelfs write /more mnt1/second
 cmp -n 40M mnt1/.snapshots/precious/manual /dev/zero
 keelfs snapshot delete precious
 keelfs snapshot delete "$(basename mnt1/.snapshots/daily-*)"
