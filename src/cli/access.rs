@@ -22,8 +22,8 @@ pub enum Change {
     Create,
     /// Changes the content or the expiry of a file, or the entries of a directory.
     Write,
-    /// The same, also in all directories below.
-    WriteAll,
+    /// Changes the entries of a directory, and of all directories below. Any other file is replaced by its name.
+    Restore,
     /// Removes or replaces the name.
     Unlink,
     /// The same, with all names below.
@@ -77,7 +77,8 @@ fn ask(
 fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
     let file = local.symlink_metadata().ok();
     let is_link = file.as_ref().is_some_and(|file| file.is_symlink());
-    let is_write = matches!(change, Change::Write | Change::WriteAll);
+    let change = if change == Change::Restore && !local.is_dir() { Change::Unlink } else { change };
+    let is_write = matches!(change, Change::Write | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
     // Some subcommands write a link itself, and others its target.
     if file.is_none() || is_unlink || (is_write && is_link) {
@@ -86,7 +87,7 @@ fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
     if is_write {
         check_writable(local)?;
     }
-    let is_recursive = change == Change::WriteAll || (change == Change::UnlinkAll && !is_link);
+    let is_recursive = change == Change::Restore || (change == Change::UnlinkAll && !is_link);
     Ok(Vec::from_iter((is_recursive && local.is_dir()).then(|| local.into())))
 }
 

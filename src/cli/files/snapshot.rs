@@ -43,7 +43,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         }
         if !args.dry_run {
             let (given, path) = args.to.as_ref().zip(paths.get(1)).unwrap_or((&args.path, &paths[0]));
-            access::check(&remote, given, path, Change::WriteAll).await?;
+            access::check(&remote, given, path, Change::Restore).await?;
         }
     }
     let work = async |tree: &Client| match &subcommand {

@@ -27,7 +27,7 @@ pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     let sources = sources::open_all(&args)?;
     let path = paths.pop().unwrap_or_else(TreePath::root);
     if let Some(given) = args.path.as_ref().filter(|_| !args.dry_run) {
-        access::check(&remote, given, &path, Change::WriteAll).await?;
+        access::check(&remote, given, &path, Change::Restore).await?;
     }
     remote.with_tree(async |tree| Box::pin(run(&remote, tree, (&args, &path), sources, output)).await).await
 }

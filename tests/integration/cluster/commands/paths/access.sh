@@ -71,10 +71,12 @@ keelfs snapshot create t
 refused home/own/of-root as_user rm -r home/own
 refused home/own/of-root as_user restore "$top/d.tar" home/own --replace
 refused home/own/of-root as_user mv home/own/of-root home/other
+refused 'permission denied' as_user snapshot restore t writable --replace
 is '' keelfs snapshot diff t
 
 # What the shell allows is allowed.
 as_user write writable /dev/null
+as_user snapshot restore t home/own/first --replace
 as_user mv home/own/of-root home/own/renamed
 as_user mv home/own/first home/other
 ln -s ../../d mnt1/home/other/link
