@@ -90,11 +90,13 @@ fn describe(output: &[u8]) -> String {
 /// A shell with job control gives a typed command a process group of its own, and the terminal. The commands of a script
 /// share the script's group. The leader of a session has no shell above it, as with `docker run -t`.
 fn is_typed() -> Option<bool> {
+    // Programs that change the user, and the init programs of containers.
+    const WRAPPERS: [&str; 7] = ["sudo", "su", "runuser", "tini", "docker-init", "podman-init", "catatonit"];
     let mut command = Stat::from_file("/proc/self/stat").ok()?;
     loop {
         let parent = Stat::from_file(format!("/proc/{}/stat", command.ppid)).ok()?;
         // These programs may give their command a new group and terminal, even in a script. So their own group decides.
-        if !matches!(parent.comm.as_str(), "sudo" | "su" | "runuser") {
+        if !WRAPPERS.contains(&parent.comm.as_str()) {
             return Some(command.pgrp == command.pid && command.tpgid == command.pid && command.session != command.pid);
         }
         command = parent;

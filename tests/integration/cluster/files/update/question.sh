@@ -78,6 +78,9 @@ for update in 'keelfs update mnt1/f' 'keelfs update mnt1/f --rename'; do
     goes_on "$update -- echo new & wait \$!"
     goes_on "true | $update -- echo new"
     goes_on "script -qec 'exec $update -- echo new' /dev/null"
+    # As a container's init program does, this one gives its command a process group and the terminal.
+    ln -sf "$BASH" tini
+    goes_on "script -qec './tini -m job' /dev/null"
     printf '%s\n' "timeout 600 $update -- echo new" "keelfs lock /lock -- $update -- echo new" 'exit $?' >job
     goes_on 'sh job'
     rm -f mnt1/lock
