@@ -1,15 +1,14 @@
 //! Changes that mounts with write-behind have lost, or may lose.
 
-use super::problem::{Problem, Severity};
+use super::problem::{NOTICE_TIME, Problem, Severity};
 use crate::fs::{Loss, LossCause, Timestamp};
 use crate::text::{printable, unicode};
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A loss needs attention for as long as its alert fires. Afterwards it is a notice, for an operator who was away.
+/// A loss needs attention for as long as its alert fires. Afterwards it is a notice.
 const WARNING_TIME: Duration = Duration::from_secs(3600);
-const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The last second that has a year of four digits.
 const SECONDS_MAX: i64 = 253_402_300_799;
 

@@ -3,6 +3,10 @@
 use crate::net::NodeId;
 use serde::Serialize;
 use std::fmt;
+use std::time::Duration;
+
+/// How long lost changes and deleted snapshots are reported, for an operator who was away.
+pub(super) const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -1,15 +1,12 @@
 //! The snapshots of the tree, as the metrics of a node tell them.
 
-use super::problem::{Problem, Severity};
+use super::problem::{NOTICE_TIME, Problem, Severity};
 use super::work::value;
 use crate::limits::BODY_BYTES_MAX;
 use crate::text::size;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// How long an early deletion is reported, for an operator who was away.
-const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotsReport {
