@@ -22,11 +22,11 @@ pub enum Change {
     Create,
     /// Changes the content or the expiry of a file, or the entries of a directory.
     Write,
-    /// Changes the entries of a directory, and of all directories below. Any other file is replaced by its name.
+    /// Changes the entries of a directory, and of all directories below. For any other file, it is [`Change::Unlink`].
     Restore,
     /// Removes or replaces the name.
     Unlink,
-    /// The same, with all names below.
+    /// Removes the name, and all names below.
     UnlinkAll,
 }
 

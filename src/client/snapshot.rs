@@ -235,7 +235,7 @@ impl Client {
         Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
     }
 
-    /// For the message that the disks are full: the snapshots that keep data, and that the cluster never gives up.
+    /// For the message that the disks are full: how much data the snapshots keep, and which manual ones may keep it.
     pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
         // Data counts for the newest snapshot that has it, but all older snapshots may have it too.
