@@ -5,11 +5,12 @@ use crate::fs::{LogIndex, Query, Refusal, SessionEntry, SessionId};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::settings::local::Local;
-use crate::monitor::health::{NodeReport, Readiness, gather_members};
+use crate::monitor::health::{NodeReport, Overview, Readiness, Watch, gather_members};
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::proxy::{Client as ClusterClient, Failure, NodeStatus, Proxy, ask};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
 use crate::text::plain;
+use crate::timing::MAJORITY_TIMEOUT;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -133,8 +134,11 @@ impl Remote {
             && let Some(Chosen { cluster, client, warning }) =
                 choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?
         {
-            warning.inspect(|warning| warn(warning));
-            let _ = self.found.set((cluster, client));
+            // Of several tasks that choose at the same time, only one warns.
+            self.found.get_or_init(|| {
+                warning.inspect(|warning| warn(warning));
+                (cluster, client)
+            });
         }
         Ok(())
     }
@@ -231,6 +235,28 @@ impl Remote {
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         let addresses = self.client().addresses(roster, deadline).await;
         Box::pin(gather_members(self.client(), roster, addresses)).await.0
+    }
+
+    /// The state and the problems of the cluster with these members.
+    pub async fn overview(&self, roster: Roster) -> Overview {
+        // A name that does not resolve must leave time for the other members.
+        let deadline = Instant::now() + LEADER_TIMEOUT.max(self.timeout / 3);
+        let addresses = self.client().addresses(&roster, deadline).await;
+        Box::pin(Watch::new(self.client().clone()).sample_of(roster, addresses)).await
+    }
+
+    /// The same, and whether a majority has confirmed a read. A leader that has lost its majority may not have noticed,
+    /// so the reports alone are not enough.
+    pub async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
+        let roster = self.roster().await?;
+        let (mut overview, has_majority) = tokio::join!(self.overview(roster), self.has_majority(MAJORITY_TIMEOUT));
+        if !has_majority {
+            overview.note_missing_majority();
+        } else if overview.may_fail.is_none() {
+            // An election has ended meanwhile.
+            overview = self.overview(self.roster().await?).await;
+        }
+        Ok((overview, has_majority))
     }
 
     /// Which of these members the majority can rely on.

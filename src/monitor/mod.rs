@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `server` | the HTTP server, for any routes |
 //! | `access` | who may use it |
+//! | `notice` | how a machine announces its shutdown |
 //! | `metrics` | the metrics, for Prometheus |
 //! | `health` | the state of all nodes, and what it means |
 //! | `page` | the status page |
@@ -13,6 +14,7 @@
 mod access;
 pub mod health;
 pub mod metrics;
+pub(crate) mod notice;
 pub mod page;
 mod server;
 

@@ -191,7 +191,7 @@ impl Claim {
         let report = status.clone();
         let server = Server::new(replica.clone(), own.clone(), move || report());
         let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests());
-        let metrics = metrics.with(server.traffic(), options.keys.clone());
+        let metrics = metrics.with(server.traffic(), options.keys.clone()).with_disk(directory.path.clone());
         server.report_metrics({
             let metrics = metrics.clone();
             move || metrics.text()

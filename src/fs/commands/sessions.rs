@@ -21,6 +21,10 @@ impl State {
         self.sessions.len()
     }
 
+    pub fn session_labels(&self) -> impl Iterator<Item = &str> {
+        self.sessions.iter().map(|(_, session)| &*session.label)
+    }
+
     pub(crate) fn open_session(&mut self, entry: &Entry, label: &str) -> Outcome {
         if label.len() > SESSION_LABEL_BYTES_MAX {
             return Err(Refusal::Invalid);

@@ -3,9 +3,10 @@
 //! A node opens its [`Notice`] before it reads those of the others. So of two nodes that stop together, at least one
 //! knows of the other, and they cannot both rely on each other for the majority.
 
-use super::notice::Notice;
 use crate::client::Client;
-use crate::machine::remote::Remote;
+use crate::machine::remote::{Remote, all_sessions};
+use crate::monitor::health::Readiness;
+use crate::monitor::notice::Notice;
 use crate::net::NodeId;
 use crate::proxy::{Failure, Proxy};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
@@ -22,14 +23,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Wait until no other shutdown needs this node. If the cluster continues without the node, this returns its notice:
 /// close that after the node has ended.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
-    let notice = Notice::Node(node).proxy(remote);
+    let notice = remote.proxy(&Notice::Node(node).purpose());
     notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
     let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
         return Some(notice);
     }
     sleep(STAY_TIME_MIN).await;
-    if timeout(STAY_TIME_MAX, wait_for_end_of(&tree, |other| other == Notice::Mounts)).await.is_err() {
+    if timeout(STAY_TIME_MAX, wait_for_end_of(&tree, |other| matches!(other, Notice::Mounts(_)))).await.is_err() {
         tracing::warn!("the node stops, although other machines are still shutting down and need it for a majority");
     }
     notice.close().await;
@@ -42,14 +43,24 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
 /// Whether a majority of the voters is ready, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
     // The notices come first: a node that has closed its notice by now does not respond afterwards.
-    let notices = Notice::all(tree).await?;
+    let notices = all_notices(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
-    Ok(remote.readiness(&roster).await.has_majority_without(|node| notices.contains(&Notice::Node(node))))
+    let mut reports = remote.reports(&roster).await;
+    // A node whose services are still stopping will ask the same question later, and will stay if it is needed.
+    for report in &mut reports {
+        report.shutting_down = notices.contains(&Notice::Node(report.id));
+    }
+    Ok(Readiness::of(&reports, &roster).has_majority())
+}
+
+async fn all_notices(tree: &Client) -> Result<Vec<Notice>, Failure> {
+    let sessions = all_sessions(tree).await?;
+    Ok(sessions.iter().filter_map(|session| Notice::parse(&session.label)).collect())
 }
 
 /// Wait until no such notice is left, or the majority is lost.
 async fn wait_for_end_of(tree: &Client, is_awaited: fn(Notice) -> bool) {
-    while Notice::all(tree).await.is_ok_and(|notices| notices.into_iter().any(is_awaited)) {
+    while all_notices(tree).await.is_ok_and(|notices| notices.into_iter().any(is_awaited)) {
         sleep(POLL_INTERVAL).await;
     }
 }

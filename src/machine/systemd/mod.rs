@@ -5,7 +5,6 @@
 
 pub mod generator;
 mod majority;
-mod notice;
 mod quadlets;
 pub mod remount;
 pub mod shutdown;

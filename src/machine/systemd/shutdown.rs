@@ -6,7 +6,6 @@
 //!
 //! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
-use super::notice::Notice;
 use super::{majority, survivors};
 use crate::fuse::table;
 use crate::machine::error::{ExitError, ExitResult};
@@ -15,6 +14,7 @@ use crate::machine::mount::points::{self, Found};
 use crate::machine::process::children::{self, Daemon, Service};
 use crate::machine::remote::Remote;
 use crate::machine::settings::SETTINGS;
+use crate::monitor::notice::Notice;
 use crate::net::NodeList;
 use crate::node::DataDirectory;
 use crate::proxy::Proxy;
@@ -46,7 +46,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
             return Err(why);
         }
     }
-    let notices: Vec<Proxy> = clusters(own_keys).iter().map(|cluster| Notice::Mounts.proxy(cluster)).collect();
+    let notices = notices(own_keys);
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
     match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
@@ -84,16 +84,22 @@ fn sync_mounts() {
     }
 }
 
-/// The clusters of the node and of the mounts in fstab.
-fn clusters(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Remote> {
+/// For the clusters of the node and of the mounts in fstab.
+fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
-    let mut clusters: Vec<_> = lines.iter().map(|line| mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT)).collect();
-    if DataDirectory::exists(&mounts::data_of_node()) {
-        clusters.push(mounts::cluster_of_node(MAJORITY_TIMEOUT));
+    let notice = |cluster: ExitResult<Remote>, node| {
+        let warn = |why: &ExitError| tracing::warn!("cannot announce the shutdown to the cluster: {why}");
+        Some(cluster.inspect_err(warn).ok()?.proxy(&Notice::Mounts(node).purpose()))
+    };
+    let clusters = lines.iter().map(|line| mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT));
+    let mut notices: Vec<Proxy> = clusters.filter_map(|cluster| notice(cluster, None)).collect();
+    let data = mounts::data_of_node();
+    if DataDirectory::exists(&data) {
+        let node = DataDirectory::read_identity(&data).ok().map(|identity| identity.node);
+        notices.extend(notice(mounts::cluster_of_node(MAJORITY_TIMEOUT), node));
     }
-    let warn = |why: &ExitError| tracing::warn!("cannot announce the shutdown to the cluster: {why}");
-    clusters.into_iter().filter_map(|cluster| cluster.inspect_err(warn).ok()).collect()
+    notices
 }
 
 /// This includes engines, the logins of users, and services that do not declare that they use the tree.

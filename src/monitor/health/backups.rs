@@ -1,13 +1,17 @@
 //! The nightly backups, as the metrics of a node tell them.
 
-use super::problem::{Problem, Severity};
+use super::losses::SECONDS_MAX;
+use super::problem::Problem;
 use serde::Serialize;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The machines whose nightly backup needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BackupsReport {
     pub failed: Vec<String>,
     pub overdue: Vec<String>,
+    /// The last good backup of any machine, since 1970.
+    newest_seconds: Option<u64>,
 }
 
 impl BackupsReport {
@@ -18,8 +22,16 @@ impl BackupsReport {
             let found = metrics.lines().filter_map(|line| line.strip_prefix(&start)?.strip_suffix("\"} 1"));
             found.map(String::from).collect()
         };
+        let times = metrics.lines().filter(|line| line.starts_with("keelfs_backup_timestamp_seconds{"));
+        let times = times.filter_map(|line| line.rsplit(' ').next()?.parse().ok());
+        let newest_seconds = times.filter(|seconds| (1..SECONDS_MAX as u64).contains(seconds)).max();
         let is_known = metrics.contains("# TYPE keelfs_backup_failed ");
-        is_known.then(|| BackupsReport { failed: machines("failed"), overdue: machines("overdue") })
+        is_known.then(|| BackupsReport { failed: machines("failed"), overdue: machines("overdue"), newest_seconds })
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let Some(seconds) = self.newest_seconds else { return "no nightly backup".into() };
+        format!("last backup {}", humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)))
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {
@@ -34,5 +46,5 @@ fn warning(machine: &str, what: &str) -> Problem {
         "run `keelfs nightly run` there, which gives the reason if it fails, and then `keelfs doctor`. If that machine \
          makes no more backups, run `keelfs nightly off --machine {machine}`"
     );
-    Problem { severity: Severity::Warning, node: None, what: format!("on {machine}, {what}"), advice }
+    Problem::warning("backup-fails", format!("on {machine}, {what}"), advice)
 }

@@ -1,6 +1,6 @@
 //! The mounts by their machines, and who changes what.
 
-use super::problem::{Problem, Severity};
+use super::problem::Problem;
 use super::report::NodeReport;
 use crate::fs::{Activity, ClientActivity, ClientKind, Load};
 use crate::text::printable;
@@ -97,12 +97,10 @@ pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Prob
     let is_old =
         |client: &&ClientReport| client.release.as_deref().is_some_and(|release| numbers(release) < Some(newest));
     let machines: BTreeSet<&str> = clients.iter().filter(is_old).map(|client| &*client.machine).collect();
-    (!machines.is_empty()).then(|| Problem {
-        severity: Severity::Notice,
-        node: None,
-        what: format!("mounts on {} run an older release than the nodes", Vec::from_iter(machines).join(", ")),
-        advice: "upgrade the package there, and run `keelfs remount`".into(),
-    })
+    let machines = Vec::from_iter(machines);
+    let what = format!("mounts on {} run an older release than the nodes", machines.join(", "));
+    let advice = "upgrade the package there, and run `keelfs remount`";
+    (!machines.is_empty()).then(|| Problem::notice("old-mounts", what, advice))
 }
 
 /// Of `0.7.0`, also with a commit after it.

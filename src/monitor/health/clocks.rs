@@ -1,7 +1,7 @@
 //! Wrong clocks. The leader's clock gives files their times, and any node may become the leader.
 
 use super::clock_offset::ClockOffset;
-use super::problem::{Problem, Severity};
+use super::problem::Problem;
 use super::report::NodeReport;
 use crate::fs::CLOCK_SKEW_NS_MAX;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub const CLOCK_ADVICE: &str = "synchronise the clocks of all machines, with chr
 
 /// The nodes with a wrong clock. If several nodes agree and none of them with this machine, this machine is named.
 pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
-    let warning = |node, what| Problem { severity: Severity::Warning, node, what, advice: CLOCK_ADVICE.into() };
+    let warning = |node, what| Problem { node, ..Problem::warning("wrong-clock", what, CLOCK_ADVICE) };
     let mut clocks: Vec<_> = reports.iter().filter_map(|report| Some((report.id, report.clock?))).collect();
     if let [(_, first), _, ..] = clocks[..]
         && clocks.iter().all(|(_, clock)| clock.exceeds(OFFSET_MAX) && !clock.relative_to(first).exceeds(OFFSET_MAX))

@@ -1,7 +1,7 @@
 //! Programs that mounts refuse after a loss, have restarted, or cannot bring back.
 
 use super::losses::seconds_of;
-use super::problem::{Problem, Severity};
+use super::problem::Problem;
 use crate::fs::Incident;
 use crate::text::printable;
 use serde::Serialize;
@@ -56,17 +56,17 @@ fn problem(group: &[IncidentReport], now: SystemTime) -> Option<Problem> {
     let programs = programs.join(", ");
     if let Some(advice) = advice {
         let what = format!("on a mount ({client}), {programs}");
-        return Some(Problem { severity: Severity::Warning, node: None, what, advice: printable(advice.as_bytes()) });
+        return Some(Problem::warning("programs-stranded", what, printable(advice.as_bytes())));
     }
     if !restarted {
         let what = format!("a mount ({client}) refuses {programs}, which {harm}");
-        let advice = "restart what is named, or it can store nothing".into();
-        return Some(Problem { severity: Severity::Warning, node: None, what, advice });
+        let advice = "restart what is named, or it can store nothing";
+        return Some(Problem::warning("programs-fenced", what, advice));
     }
     let time = UNIX_EPOCH + Duration::from_secs(*seconds);
     let shown_time = humantime::format_rfc3339_seconds(time);
     let what = format!("at {shown_time}, a mount ({client}) has ended {programs}, which {harm}");
-    let advice = "the log of the mount has the details".into();
+    let advice = "the log of the mount has the details";
     let is_recent = now.duration_since(time).unwrap_or_default() < NOTICE_TIME;
-    is_recent.then_some(Problem { severity: Severity::Notice, node: None, what, advice })
+    is_recent.then_some(Problem::notice("programs-restarted", what, advice))
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// A loss needs attention for as long as its alert fires. Afterwards it is a notice.
 const WARNING_TIME: Duration = Duration::from_secs(3600);
 /// The last second that has a year of four digits.
-const SECONDS_MAX: i64 = 253_402_300_799;
+pub const SECONDS_MAX: i64 = 253_402_300_799;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LossReport {
@@ -72,7 +72,8 @@ impl LossReport {
                 "check these files, and restart the programs that have changed them. After an hour, this is only a notice"
             }
         };
-        Some(Problem { severity, node: None, what: self.to_string(), advice: advice.into() })
+        let name = if self.pending { "changes-unsent" } else { "changes-lost" };
+        Some(Problem { severity, ..Problem::warning(name, self.to_string(), advice) })
     }
 }
 

@@ -1,11 +1,12 @@
-//! The state of a cluster, and what it means for its operator. `keelfs status`, `keelfs top` and the status page show
-//! it.
+//! The state of a cluster, and what it means for its operator. `keelfs status`, `keelfs top`, `keelfs doctor` and the
+//! status page all show the same [`Overview`].
 //!
 //! | file | contents |
 //! |---|---|
 //! | `report` | what each node says about itself |
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
+//! | `nodes` | nodes that are down, full, behind or damaged |
 //! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
 //! | `snapshots` | the snapshots of the tree |
@@ -28,6 +29,7 @@ mod clock_offset;
 mod clocks;
 mod incidents;
 mod losses;
+mod nodes;
 mod problem;
 mod problems;
 mod readiness;
@@ -44,12 +46,13 @@ pub use clock_offset::ClockOffset;
 pub use clocks::{CLOCK_ADVICE, of_clocks};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
-pub use problem::{Problem, Severity};
-pub use problems::{damage, in_files, of_backups, of_losses, of_nodes, of_snapshots, problems, summary};
+pub use nodes::{damage, in_files, of_nodes};
+pub use problem::{Problem, Severity, State};
+pub use problems::{of_backups, of_losses, of_snapshots, problems, summary};
 pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, gather, gather_members, leader, with_lags};
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;
-pub use watch::{Member, Overview, State, Storage, Watch};
+pub use watch::{Member, Overview, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};
 pub use work::{Rate, Rates, value};

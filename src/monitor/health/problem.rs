@@ -1,7 +1,7 @@
-//! One thing that needs attention.
+//! One thing that needs attention, and the verdict that follows from all of them.
 
 use crate::net::NodeId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
@@ -17,8 +17,32 @@ pub enum Severity {
     Notice,
 }
 
+/// The verdict on a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    #[default]
+    Healthy,
+    /// Files can be read and changed, but something should be done.
+    Attention,
+    /// Files can be neither read nor changed.
+    Unavailable,
+}
+
+impl State {
+    pub(super) fn of(problems: &[Problem]) -> State {
+        match problems.iter().map(|problem| problem.severity).min() {
+            Some(Severity::Critical) => State::Unavailable,
+            Some(Severity::Warning) => State::Attention,
+            Some(Severity::Notice) | None => State::Healthy,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Problem {
+    /// For programs, so a name never changes. `docs/monitoring.md` lists all names.
+    pub name: &'static str,
     pub severity: Severity,
     /// `None`: it concerns the cluster.
     pub node: Option<NodeId>,
@@ -28,6 +52,22 @@ pub struct Problem {
 }
 
 impl Problem {
+    pub(crate) fn warning(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
+        Problem { name, severity: Severity::Warning, node: None, what: what.into(), advice: advice.into() }
+    }
+
+    pub(crate) fn critical(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
+        Problem { severity: Severity::Critical, ..Problem::warning(name, what, advice) }
+    }
+
+    pub(crate) fn notice(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
+        Problem { severity: Severity::Notice, ..Problem::warning(name, what, advice) }
+    }
+
+    pub(super) fn at(self, node: NodeId) -> Problem {
+        Problem { node: Some(node), ..self }
+    }
+
     /// As it is displayed, with this label for its node.
     pub fn with_label(&self, label: impl Fn(NodeId) -> Option<String>) -> String {
         match self.node.and_then(label) {

@@ -37,7 +37,7 @@ pub struct NodeReport {
     pub host: String,
     /// On the node's machine.
     pub pid: Option<u32>,
-    /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response.
+    /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response; `deposed`: has not noticed its successor.
     pub role: String,
     /// `None`: the node is a data node, or the key of this client is limited.
     pub witness: Option<WitnessReport>,
@@ -73,6 +73,14 @@ pub struct NodeReport {
     pub free_bytes: Option<u64>,
     /// Whether only the reserve is left.
     pub storage_full: Option<bool>,
+    /// The size of the file system, which other programs may use too.
+    pub(super) disk_bytes: Option<u64>,
+    pub(super) disk_hangs: bool,
+    pub(crate) shutting_down: bool,
+    pub(super) sessions: Option<u64>,
+    pub(super) fullest_quota_permille: Option<u64>,
+    /// The node has sent its status, but not its metrics, so most of its problems are unknown.
+    pub(super) lacks_metrics: bool,
     /// The version of the node's program.
     pub version: Option<String>,
     /// On the node's machine.
@@ -159,6 +167,12 @@ impl NodeReport {
             scrub: stored.map(|r| r.scrub.clone()),
             free_bytes: replica.map(|r| r.free_bytes),
             storage_full: replica.map(|r| r.storage_full),
+            disk_bytes: None,
+            disk_hangs: false,
+            shutting_down: false,
+            sessions: None,
+            fullest_quota_permille: None,
+            lacks_metrics: false,
             version: status.as_ref().map(|status| status.version.clone()),
             mount: status.as_ref().and_then(|status| status.mounts.first()).map(PathBuf::from),
             mount_failure: None,
@@ -202,6 +216,11 @@ impl NodeReport {
             keys_expiry_seconds: number("keelfs_keys_expiry_timestamp_seconds"),
             invited_expiry_seconds: number("keelfs_keys_invited_expiry_timestamp_seconds"),
             file_bytes: number("keelfs_file_bytes"),
+            disk_bytes: number("keelfs_disk_size_bytes"),
+            disk_hangs: number("keelfs_disk_hangs") == Some(1),
+            sessions: number("keelfs_sessions"),
+            fullest_quota_permille: value(metrics, "keelfs_quota_fullest_ratio")
+                .map(|used| (used * 1e3).round() as u64),
             extents: number("keelfs_extents"),
             catch_up: catching_up::parse(metrics, self.id),
             scrub_ended_seconds: number("keelfs_scrub_ended_timestamp_seconds").filter(|time| *time > 0),
@@ -287,6 +306,7 @@ async fn gather_with_metrics(
         if report.responds() {
             report.clock = ClockOffset::measure(client, address, deadline).await;
         }
+        report.lacks_metrics = report.pid.is_some() && metrics.is_none();
         // A query counts as a read, so it is made only if there is something to find.
         let has_some = |series| metrics.as_deref().and_then(|metrics| value(metrics, series)) > Some(0.0);
         if ["keelfs_fenced_programs", "keelfs_stranded_programs", "keelfs_restarted_programs"].into_iter().any(has_some)
@@ -302,16 +322,19 @@ async fn gather_with_metrics(
     });
     let (mut reports, metrics): (Vec<_>, Vec<_>) = join_all(answers).await.into_iter().unzip();
     let metrics: BTreeMap<NodeId, String> = metrics.into_iter().flatten().collect();
-    let of_leader = leader(&reports).and_then(|leader| metrics.get(&leader));
-    for report in reports.iter_mut().filter(|report| !report.responds()) {
-        report.down_seconds = of_leader.and_then(|metrics| silent_seconds(metrics, report.id));
-    }
-    for report in reports.iter_mut().filter(|report| report.catch_up.is_none()) {
-        report.catch_up = of_leader.and_then(|metrics| catching_up::parse(metrics, report.id));
-    }
+    let leader = leader(&reports);
+    let of_leader = leader.and_then(|leader| metrics.get(&leader)).map_or("", String::as_str);
     for report in &mut reports {
-        let series = format!("keelfs_member_ready{{member=\"{}\"}}", report.id);
-        report.ready = of_leader.and_then(|metrics| value(metrics, &series)).map(|ready| ready > 0.0);
+        let id = report.id;
+        let is_set = |name| Some(value(of_leader, &format!("keelfs_member_{name}{{member=\"{id}\"}}"))? > 0.0);
+        report.ready = is_set("ready");
+        report.shutting_down = is_set("shutting_down") == Some(true);
+        report.down_seconds = silent_seconds(of_leader, id).filter(|_| !report.responds());
+        report.catch_up = report.catch_up.or(catching_up::parse(of_leader, id));
+        // A node whose disk hangs cannot store the new term.
+        if report.role == "leader" && leader != Some(id) {
+            report.role = "deposed".into();
+        }
     }
     (with_lags(reports), metrics)
 }
@@ -352,12 +375,8 @@ pub fn leader(reports: &[NodeReport]) -> Option<NodeId> {
     leaders.max_by_key(|report| report.term).map(|report| report.id)
 }
 
-/// The snapshots according to the node with the newest state.
-pub fn tree_snapshots(reports: &[NodeReport]) -> Option<&SnapshotsReport> {
-    reports
-        .iter()
-        .filter(|report| report.tree_snapshots.is_some())
-        .max_by_key(|report| report.applied)?
-        .tree_snapshots
-        .as_ref()
+/// A part of a report, from the node with the newest state among those that tell.
+pub fn newest<T>(reports: &[NodeReport], part: fn(&NodeReport) -> &Option<T>) -> Option<&T> {
+    let known = reports.iter().filter(|report| part(report).is_some());
+    part(known.max_by_key(|report| report.applied)?).as_ref()
 }

@@ -1,6 +1,6 @@
 //! What should be the same on all nodes: the keys that they accept, and the format of the state that they support.
 
-use super::problem::{Problem, Severity};
+use super::problem::Problem;
 use super::report::{KeysReport, NodeReport};
 use crate::net::NodeId;
 use crate::net::keys::EXPIRY_WARNING;
@@ -9,23 +9,23 @@ use std::time::UNIX_EPOCH;
 
 pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     let keys: Vec<(NodeId, KeysReport)> = reports.iter().filter_map(|report| Some((report.id, report.keys?))).collect();
-    let warning = |node, what, advice: &str| Problem { severity: Severity::Warning, node, what, advice: advice.into() };
     let authorities = groups(&keys, |keys| (keys.authorities, keys.authorities_hash)).map(|groups| {
         let what = format!("the nodes trust different CAs: {groups}");
-        warning(None, what, "copy the same ca.pem to all nodes, and run `systemctl reload keelfs` there")
+        Problem::warning(
+            "keys-differ",
+            what,
+            "copy the same ca.pem to all nodes, and run `systemctl reload keelfs` there",
+        )
     });
     let lists = groups(&keys, |keys| (keys.revoked, keys.revoked_hash)).map(|groups| {
         let what = format!("the nodes know different revoked certificates, so some of these still work: {groups}");
-        warning(
-            None,
-            what,
-            "nodes learn them from each other within seconds. Before release 0.6.0 they do not: copy the \
-                      CA's revoked.pem to those nodes, and run `systemctl reload keelfs` there",
-        )
+        let advice = "nodes learn them from each other within seconds. Before release 0.6.0 they do not: copy the \
+                      CA's revoked.pem to those nodes, and run `systemctl reload keelfs` there";
+        Problem::warning("keys-differ", what, advice)
     });
     let refused = keys.iter().filter(|(_, keys)| keys.reload_failed).map(|(node, _)| {
-        let what = "it has refused its new certificate files, and uses the previous ones".into();
-        warning(Some(*node), what, "`systemctl status keelfs` on its machine gives the reason")
+        let what = "it has refused its new certificate files, and uses the previous ones";
+        Problem::warning("keys-refused", what, "`systemctl status keelfs` on its machine gives the reason").at(*node)
     });
     authorities.into_iter().chain(lists).chain(refused).chain(expiring(reports)).chain(held_back(reports)).collect()
 }
@@ -34,12 +34,8 @@ fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let warning = |node, keys: &str, expiry: Option<u64>, advice: &str| {
         let seconds = expiry?.saturating_sub(now);
-        (seconds < EXPIRY_WARNING.as_secs()).then(|| Problem {
-            severity: Severity::Warning,
-            node,
-            what: format!("{keys} expires within {} days", seconds.div_ceil(86_400)),
-            advice: advice.into(),
-        })
+        let what = format!("{keys} expires within {} days", seconds.div_ceil(86_400));
+        (seconds < EXPIRY_WARNING.as_secs()).then(|| Problem { node, ..Problem::warning("keys-expire", what, advice) })
     };
     let mut problems = Vec::new();
     for report in reports {
@@ -74,10 +70,7 @@ fn held_back(reports: &[NodeReport]) -> Option<Problem> {
         None => format!("node {} (down)", report.name().unwrap_or(report.id.to_string())),
     };
     let behind: Vec<String> = behind.map(why).collect();
-    (format < newest && !behind.is_empty()).then(|| Problem {
-        severity: Severity::Notice,
-        node: None,
-        what: format!("the state has format {format} instead of {newest}, because of {}", behind.join(", ")),
-        advice: "upgrade and start these nodes, or remove them: newer features wait until then".into(),
-    })
+    let what = format!("the state has format {format} instead of {newest}, because of {}", behind.join(", "));
+    let advice = "upgrade and start these nodes, or remove them: newer features wait until then";
+    (format < newest && !behind.is_empty()).then(|| Problem::notice("old-format", what, advice))
 }

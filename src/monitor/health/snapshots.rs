@@ -1,6 +1,6 @@
 //! The snapshots of the tree, as the metrics of a node tell them.
 
-use super::problem::{NOTICE_TIME, Problem, Severity};
+use super::problem::{NOTICE_TIME, Problem};
 use super::work::value;
 use crate::limits::BODY_BYTES_MAX;
 use crate::text::size;
@@ -71,7 +71,8 @@ impl SnapshotsReport {
 
     pub fn failure(&self) -> Option<Problem> {
         let what = format!("the schedule of snapshots fails: {}", self.failing_schedules.join(", "));
-        (!self.failing_schedules.is_empty()).then(|| warning(what, "`keelfs snapshot schedule` gives the reason"))
+        let advice = "`keelfs snapshot schedule` gives the reason";
+        (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
     /// What to say if a disk is full.
@@ -84,7 +85,7 @@ impl SnapshotsReport {
         let what = format!("snapshots keep {bytes} of deleted data, and these are never given up: {names}");
         let advice = "if deleting files frees too little, copy what you need from such a snapshot to another disk. Then \
                       use `keelfs snapshot delete` on it, and on the older snapshots that have the same files";
-        (self.disk_bytes > 0 && !names.is_empty()).then(|| warning(what, advice))
+        (self.disk_bytes > 0 && !names.is_empty()).then(|| Problem::warning("snapshots-keep-space", what, advice))
     }
 
     /// `None`: no snapshot was deleted early, or that is long ago.
@@ -104,10 +105,6 @@ impl SnapshotsReport {
         let time = humantime::format_rfc3339_seconds(time);
         let what = format!("at {time}, older scheduled snapshots were deleted early, because {why}");
         let advice = format!("`keelfs snapshot list` shows what is left; to keep more, {remedy}");
-        Some(Problem { severity: Severity::Notice, node: None, what, advice })
+        Some(Problem::notice("snapshots-deleted-early", what, advice))
     }
-}
-
-fn warning(what: String, advice: &str) -> Problem {
-    Problem { severity: Severity::Warning, node: None, what, advice: advice.into() }
 }

@@ -1,6 +1,5 @@
 //! Reports of imaginary nodes, for tests here and in other modules.
 
-use super::problems::is_healthy;
 use super::work::Work;
 use super::*;
 use crate::net::NodeId;
@@ -70,7 +69,8 @@ fn reports() -> Vec<NodeReport> {
 }
 
 fn whats(reports: &[NodeReport], roster: &Roster) -> Vec<(Severity, Option<NodeId>, String)> {
-    problems(reports, roster).into_iter().map(|problem| (problem.severity, problem.node, problem.what)).collect()
+    let found = problems(reports, roster).into_iter().filter(|problem| problem.name != "no-spare");
+    found.map(|problem| (problem.severity, problem.node, problem.what)).collect()
 }
 
 #[test]
@@ -92,9 +92,14 @@ fn the_summary_counts_the_voters_that_may_fail() {
 }
 
 #[test]
-fn a_voter_that_is_full_or_behind_is_no_spare() {
-    let faults: [fn(&mut NodeReport); 3] =
-        [|node| node.storage_full = Some(true), |node| node.ready = Some(false), |node| node.lag = Some(5000)];
+fn a_voter_that_is_full_behind_or_stopping_is_no_spare() {
+    let faults: [fn(&mut NodeReport); 5] = [
+        |node| node.storage_full = Some(true),
+        |node| node.ready = Some(false),
+        |node| node.lag = Some(5000),
+        |node| node.shutting_down = true,
+        |node| node.disk_hangs = true,
+    ];
     for fault in faults {
         let mut reports = reports();
         fault(&mut reports[2]);
@@ -115,7 +120,7 @@ fn without_a_majority_that_is_the_first_problem() {
     let expected = "only 2 of 5 nodes respond, and 3 are needed to read and change files";
     assert_eq!(found[0], (Severity::Critical, None, expected.into()));
     assert_eq!(found[1..].iter().map(|found| found.1).collect::<Vec<_>>(), [Some(2), Some(3), Some(4)]);
-    assert!(!is_healthy(&problems(&reports, &roster(1..=5))));
+    assert!(summary(&reports, &roster(1..=5)).starts_with("unavailable"));
 }
 
 /// All nodes respond to this client, but the leader does not reach them, or there is none.

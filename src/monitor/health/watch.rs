@@ -1,15 +1,18 @@
 //! Looks at a cluster again and again.
 
+use super::backups::BackupsReport;
 use super::clients::{self, ClientReport, PathReport};
-use super::problem::{Problem, Severity};
-use super::problems::{free_bytes, may_fail, problems, summary};
-use super::report::{NodeReport, gather_members, leader, tree_snapshots};
+use super::problem::{Problem, State};
+use super::problems::{free_bytes, leaderless, may_fail, problems, summary};
+use super::readiness::Readiness;
+use super::report::{NodeReport, gather_members, leader, newest};
 use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work, value};
 use crate::fs::Activity;
 use crate::net::NodeId;
 use crate::proxy::Client as ClusterClient;
 use crate::raft::Roster;
+use crate::text::printable;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,6 +39,7 @@ pub struct Overview {
     pub problems: Vec<Problem>,
     pub storage: Storage,
     pub tree_snapshots: Option<SnapshotsReport>,
+    backups: Option<BackupsReport>,
     /// `None`: not known yet, or the nodes run an earlier release.
     pub rates: Option<Rates>,
     pub nodes: Vec<Member>,
@@ -46,14 +50,25 @@ pub struct Overview {
     pub paths: Option<Vec<PathReport>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum State {
-    Healthy,
-    /// Files can be read and changed, but something should be done.
-    Attention,
-    /// Files can be neither read nor changed.
-    Unavailable,
+impl Overview {
+    /// A problem as one line, with the name of its machine.
+    pub(crate) fn describe(&self, problem: &Problem) -> String {
+        printable(problem.with_label(|id| self.report(id).map(NodeReport::label)).as_bytes())
+    }
+
+    pub(crate) fn report(&self, id: NodeId) -> Option<&NodeReport> {
+        self.nodes.iter().map(|node| &node.report).find(|report| report.id == id)
+    }
+
+    /// The caller has got no answer from a majority, whatever the nodes believe.
+    pub(crate) fn note_missing_majority(&mut self) {
+        if self.state != State::Unavailable {
+            self.state = State::Unavailable;
+            self.summary = "unavailable".into();
+            self.may_fail = None;
+            self.problems.insert(0, leaderless());
+        }
+    }
 }
 
 /// Values that no responding node knows are null.
@@ -75,6 +90,8 @@ pub struct Member {
     /// For people; may be empty.
     pub name: String,
     pub voter: bool,
+    /// A voter on which the majority cannot [rely](Readiness).
+    pub(crate) unready: bool,
     pub rates: Option<Rates>,
 }
 
@@ -123,8 +140,14 @@ impl Watch {
         if let Some(members) = self.members().await {
             self.known = Some(members);
         }
-        let Members { mut roster, addresses } = self.known.clone()?;
-        let (mut reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
+        let Members { roster, addresses } = self.known.clone()?;
+        let mut overview = self.sample_of(roster, addresses).await;
+        self.keep_down_times(&mut overview.nodes);
+        Some(overview)
+    }
+
+    pub(crate) async fn sample_of(&mut self, mut roster: Roster, addresses: BTreeMap<NodeId, SocketAddr>) -> Overview {
+        let (reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
         // Only the leader knows which nodes it reaches.
         let leader = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
         let mut activity = Activity::default();
@@ -133,10 +156,9 @@ impl Watch {
             roster = self.client.roster_of(leader, address, deadline).await.unwrap_or(roster);
             activity = self.client.activity_of(leader, address, deadline).await.unwrap_or_default();
         }
-        self.keep_down_times(&mut reports);
         let rates = self.rates(&metrics);
         let paths = self.shows_paths.then(|| clients::paths(&activity));
-        Some(Overview { paths, ..overview(reports, &roster, &metrics, &rates, clients::clients(&activity)) })
+        Overview { paths, ..overview(reports, &roster, &metrics, &rates, clients::clients(&activity)) }
     }
 
     async fn members(&self) -> Option<Members> {
@@ -147,9 +169,9 @@ impl Watch {
     }
 
     /// A new leader does not know since when a node is down. Then the first look that has missed the node counts.
-    fn keep_down_times(&mut self, reports: &mut [NodeReport]) {
+    fn keep_down_times(&mut self, nodes: &mut [Member]) {
         let (now, before) = (Instant::now(), std::mem::take(&mut self.down));
-        for report in reports.iter_mut().filter(|report| !report.responds()) {
+        for report in nodes.iter_mut().map(|node| &mut node.report).filter(|report| !report.responds()) {
             let by_leader = report.down_seconds.and_then(|seconds| now.checked_sub(Duration::from_secs(seconds)));
             let since = by_leader.or(before.get(&report.id).copied()).unwrap_or(now);
             report.down_seconds = Some((now - since).as_secs());
@@ -182,11 +204,8 @@ fn overview(
 ) -> Overview {
     let mut problems = problems(&reports, roster);
     problems.extend(clients::old_mounts(&clients, &reports));
-    let state = match problems.first().map(|problem| problem.severity) {
-        Some(Severity::Critical) => State::Unavailable,
-        Some(Severity::Warning) => State::Attention,
-        Some(Severity::Notice) | None => State::Healthy,
-    };
+    let state = State::of(&problems);
+    let readiness = Readiness::of(&reports, roster);
     let leader = leader(&reports);
     // Followers may be behind.
     let of_tree = leader.and_then(|leader| metrics.get(&leader)).or_else(|| metrics.values().next());
@@ -205,7 +224,7 @@ fn overview(
         let entry = roster.nodes.get(&report.id);
         let name = entry.map(|entry| entry.member.name.clone()).unwrap_or_default();
         let (voter, rates) = (entry.is_some_and(|entry| entry.voter), rates.get(&report.id).copied());
-        Member { report, name, voter, rates }
+        Member { unready: readiness.unready.contains_key(&report.id), report, name, voter, rates }
     };
     Overview {
         time_ms: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
@@ -215,7 +234,8 @@ fn overview(
         may_fail: may_fail(&reports, roster).filter(|_| state != State::Unavailable),
         problems,
         storage,
-        tree_snapshots: tree_snapshots(&reports).cloned(),
+        tree_snapshots: newest(&reports, |report| &report.tree_snapshots).cloned(),
+        backups: newest(&reports, |report| &report.backups).cloned(),
         rates: total,
         nodes: reports.into_iter().map(member).collect(),
         state,

@@ -3,6 +3,7 @@
 use super::text::{Writer, text};
 use super::{backups, own_mount, process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
+use crate::monitor::notice::Notice;
 use crate::net::Keys;
 use crate::net::keys::Summary;
 use crate::proxy::NodeStatus;
@@ -10,7 +11,9 @@ use crate::raft::{Gauges, Replica, ReplicaStatus};
 use crate::server::Traffic;
 use crate::telemetry::timings::Timings;
 use crate::timing::LEADERLESS_TIME;
+use std::collections::BTreeSet;
 use std::fmt::Result;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,6 +29,7 @@ pub struct NodeMetrics {
     leader_changes: Arc<AtomicU64>,
     traffic: Arc<Traffic>,
     keys: Option<Keys>,
+    data_directory: PathBuf,
     snapshot_sizes: Arc<snapshots::Sizes>,
 }
 
@@ -35,13 +39,18 @@ impl NodeMetrics {
         replica: Replica,
         requests: Arc<Timings>,
     ) -> NodeMetrics {
-        let (leader_changes, traffic, keys, snapshot_sizes) = Default::default();
-        NodeMetrics { status, replica, requests, leader_changes, traffic, keys, snapshot_sizes }
+        let (leader_changes, traffic, keys, data_directory, snapshot_sizes) = Default::default();
+        NodeMetrics { status, replica, requests, leader_changes, traffic, keys, data_directory, snapshot_sizes }
     }
 
     /// Also report the data that the node's server has moved, and its keys.
     pub fn with(self, traffic: Arc<Traffic>, keys: Option<Keys>) -> NodeMetrics {
         NodeMetrics { traffic, keys, ..self }
+    }
+
+    /// Also report the size of the disk that has this directory.
+    pub(crate) fn with_disk(self, data_directory: PathBuf) -> NodeMetrics {
+        NodeMetrics { data_directory, ..self }
     }
 
     /// Count the changes of leaders until `stop`.
@@ -93,6 +102,7 @@ impl NodeMetrics {
                 read.load(Relaxed) as f64,
             )?;
             storage(writer, &status.replica, &gauges)?;
+            disk(writer, &node)?;
             scrub(writer, &status.replica)?;
             upkeep::write(writer, &node.replica)?;
             clients(writer, &state, &gauges)?;
@@ -128,11 +138,16 @@ fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, 
     writer.gauge("keelfs_differing_nodes", "Nodes whose state differed in the last comparison", differing)
 }
 
-/// Only the leader knows these values, so only it reports them.
+/// Only the leader knows most of these values, so only the leader reports those.
 fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     let (roster, ready) = (replica.roster(), replica.ready_members());
     let voters: Vec<_> = roster.nodes.iter().filter(|(_, entry)| entry.voter).map(|(node, _)| node).collect();
-    let ready_voters = ready.as_ref().map(|ready| voters.iter().filter(|node| ready.contains(node)).count());
+    let stopping: BTreeSet<_> =
+        replica.state().session_labels().filter_map(|label| Notice::parse(label)?.node()).collect();
+    let members = roster.nodes.keys().map(|node| (node, u64::from(stopping.contains(node))));
+    writer.gauges("keelfs_member_shutting_down", "1 while the member's machine shuts down", "member", members)?;
+    let staying = voters.iter().filter(|node| !stopping.contains(node));
+    let ready_voters = ready.as_ref().map(|ready| staying.filter(|node| ready.contains(node)).count());
     let may_fail = ready_voters.map(|ready| ready.saturating_sub(voters.len() / 2 + 1) as u64);
     let help = "Further nodes that may fail before the majority is lost; only ready voters count";
     writer.gauge_if_known("keelfs_nodes_may_fail", help, may_fail)?;
@@ -215,6 +230,14 @@ fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Resu
         "1 if this node accepts only changes that need no space",
         u64::from(status.storage_full),
     )
+}
+
+fn disk(writer: &mut Writer, node: &NodeMetrics) -> Result {
+    // As for the percentage of df(1), the blocks that are reserved for root do not count.
+    let disk = rustix::fs::statvfs(&node.data_directory).ok();
+    let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
+    writer.gauge_if_known("keelfs_disk_size_bytes", "Size of the file system with the data directory", size)?;
+    writer.gauge("keelfs_disk_hangs", "1 while the disk completes no write", u64::from(node.replica.disk_hangs()))
 }
 
 fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Result {

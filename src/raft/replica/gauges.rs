@@ -2,6 +2,7 @@
 
 use super::Replica;
 use crate::base::blocking::compute;
+use crate::base::syncs::HUNG_TIME;
 use crate::leases::LeaseCounts;
 use crate::members::catching_up::CatchUp;
 use crate::members::progress;
@@ -35,6 +36,11 @@ impl Replica {
     pub fn ready_members(&self) -> Option<BTreeSet<NodeId>> {
         self.leading().ok()?;
         Some(self.view(self.silence_max).ready)
+    }
+
+    /// Whether appends have waited for this node's disk for too long, without any progress.
+    pub fn disk_hangs(&self) -> bool {
+        self.parts.syncs.stalled_time() > HUNG_TIME
     }
 
     /// After a failed read: if the body is damaged, the status of this node says so, and names its files.

@@ -115,8 +115,7 @@ fn report(overview: &Overview) -> Vec<ScreenLine> {
     if !overview.problems.is_empty() {
         lines.push(ScreenLine::plain(""));
     }
-    let label = |id| overview.nodes.iter().find(|node| node.report.id == id).map(|node| node.report.label());
-    lines.extend(overview.problems.iter().map(|problem| ScreenLine::plain(problem.with_label(label))));
+    lines.extend(overview.problems.iter().map(|problem| ScreenLine::plain(overview.describe(problem))));
     lines
 }
 

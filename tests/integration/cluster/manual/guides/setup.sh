@@ -210,7 +210,8 @@ sed -i /keel5/d keel1/etc/hosts
 
 # The commands name the problem, and the member can still be removed by its name.
 says 'needs attention' ssh keel1 keelfs status
-grep 'keelfs member remove keel5' said
+has_said 'cannot look up keel5'
+no_match 'member remove' said
 refused 'not compared: node 4' ssh keel1 keelfs check
 refused 'cannot look up keel5' ssh keel1 keelfs doctor
 refused 'the majority needs node 1' ssh keel1 keelfs remount

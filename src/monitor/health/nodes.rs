@@ -1,0 +1,150 @@
+//! The problems of single nodes.
+
+use super::problem::{Problem, Severity};
+use super::report::NodeReport;
+use crate::raft::{Roster, RosterEntry, ScrubStatus, TargetRole};
+use crate::text::size;
+use std::collections::BTreeSet;
+
+/// A disk with a smaller share of free space needs attention, unless it has [`AMPLE_BYTES`] left.
+const FREE_SHARE_MIN: f64 = 0.1;
+const AMPLE_BYTES: u64 = 200 << 30;
+/// A node with less space than this will soon be full.
+const LOW_BYTES: u64 = 1 << 30;
+
+/// Nodes that are down, cut off, full or behind, or lack their mount.
+pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for report in reports {
+        let found = [of_replica(report, roster), of_witness(report), of_space(report), of_mount(report)];
+        problems.extend(found.into_iter().flatten().map(|problem| problem.at(report.id)));
+    }
+    problems
+}
+
+/// Nodes on loopback share one machine, such as a laptop.
+fn is_trial(report: &NodeReport) -> bool {
+    report.host.starts_with("127.0.0.1:")
+}
+
+/// Why the node does not follow the leader. Each reason causes the later ones, so only the first is given.
+fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
+    let voter = roster.nodes.get(&report.id).filter(|entry| entry.voter);
+    if let Some(why) = &report.error {
+        return Some(Problem::warning("node-down", why, advice_for_absence(report, roster)));
+    }
+    if report.shutting_down {
+        let advice = "before you stop another node, run `keelfs status --wait`";
+        return Some(Problem::warning("shutting-down", "its machine is shutting down", advice));
+    }
+    if report.disk_hangs {
+        let advice = "look for errors with `dmesg` on its machine. If the disk has failed, replace the node";
+        return Some(Problem::warning("disk-hangs", "its disk hangs", advice));
+    }
+    if voter.is_some_and(|entry| entry.answers == Some(false)) {
+        let advice = "if this lasts, check its disk, and run `keelfs doctor` on the machine of the leader";
+        return Some(Problem::warning("node-cut-off", "it runs, but the leader does not reach it", advice));
+    }
+    if report.is_behind() && report.storage_full != Some(true) {
+        let severity = if voter.is_some() { Severity::Warning } else { Severity::Notice };
+        let what = report.progress().unwrap_or("it is behind the leader".into());
+        let advice = "wait until it has caught up. If it makes no progress, run `keelfs doctor` on its machine, and \
+                      `keelfs check --repair`";
+        return Some(Problem { severity, ..Problem::warning("node-behind", what, advice) });
+    }
+    let advice = "if this lasts, run `keelfs doctor` on its machine";
+    report.lacks_metrics.then(|| Problem::warning("no-metrics", "it has not sent its metrics in time", advice))
+}
+
+fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
+    let is_successor = |entry: &RosterEntry| !entry.voter && entry.member.becomes == TargetRole::Instead(report.id);
+    match roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
+        Some((new, _)) => format!("node {new} replaces it, once that has caught up"),
+        None if is_trial(report) => {
+            format!("start it again, in a trial cluster with `keelfs cluster restart {}`", report.id)
+        }
+        None => "start its machine, or run `keelfs doctor` there. If the machine is lost for good, replace it \
+                 (docs/membership.md)"
+            .into(),
+    }
+}
+
+fn of_space(report: &NodeReport) -> Option<Problem> {
+    let advice = match report.witness {
+        // Deleted files free nothing on a witness.
+        Some(_) => "free space on its disk",
+        None => "delete files, free space on its disk, or move to a larger disk (docs/disks.md)",
+    };
+    if report.storage_full? {
+        return Some(Problem::warning("disk-full", "its disk is full, so it stores no new data", advice));
+    }
+    let free = report.free_bytes?;
+    // Earlier releases do not tell the size of their disk.
+    let disk = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
+    let ample = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
+    if free < ample && (free as f64) < FREE_SHARE_MIN * disk as f64 {
+        let what = format!("its disk has only {} of {} free", size(free), size(disk));
+        return Some(Problem::warning("disk-fills-up", what, advice));
+    }
+    (free < LOW_BYTES).then(|| Problem::notice("little-space", format!("it has only {} free", size(free)), advice))
+}
+
+/// A witness that keeps data for an absent node. This becomes a warning at half of its space.
+fn of_witness(report: &NodeReport) -> Option<Problem> {
+    let (witness, free) = (report.witness.as_ref()?, report.free_bytes?);
+    let (burden, absent) = (witness.burden()?, witness.kept_for.first()?);
+    if free >= LOW_BYTES.max(witness.kept_bytes?) {
+        let what = format!("this witness {burden}, and has {} free", size(free));
+        let advice = format!("that space is freed when node {absent} has caught up");
+        return Some(Problem::notice("witness-stands-in", what, advice));
+    }
+    let space =
+        if report.storage_full == Some(true) { "is full".into() } else { format!("has only {} free", size(free)) };
+    let advice = format!(
+        "files cannot grow while it is full, and deleting old files does not help. Let node {absent} catch up, or replace \
+         it, or enlarge this disk. To continue with fewer copies, run `keelfs member remove {absent} {}` (docs/witness.md)",
+        report.id
+    );
+    Some(Problem::warning("witness-fills-up", format!("this witness {burden}, and {space}"), advice))
+}
+
+fn of_mount(report: &NodeReport) -> Option<Problem> {
+    let what = format!("its mount at {} is down: {}", report.mount.as_ref()?.display(), report.mount_failure.as_ref()?);
+    let advice = "to mount again, restart the node, as with `systemctl restart keelfs`. If it needs no mount, first \
+                  remove its setting `mount`, or --mount";
+    (!report.shutting_down).then(|| Problem::warning("mount-down", what, advice))
+}
+
+/// Damage that the node itself has found.
+pub fn damage(report: &NodeReport) -> Vec<Problem> {
+    let compared = report.compared.iter().filter(|compared| !compared.differ.is_empty());
+    let differ = compared.map(|compared| {
+        let what = format!("its state after entry {} differs from that of {:?}", compared.index, compared.differ);
+        Problem::warning("state-differs", what, "compare all nodes with `keelfs check`")
+    });
+    let damaged = report.scrub.iter().filter(|scrub| scrub.damaged > 0).map(of_scrub);
+    differ.chain(damaged).map(|problem| problem.at(report.id)).collect()
+}
+
+/// Repaired damage counts too, because it is often the first sign of a failing disk.
+fn of_scrub(scrub: &ScrubStatus) -> Problem {
+    let left = scrub.damaged.saturating_sub(scrub.mended);
+    if left == 0 {
+        let what = format!("damaged records that were repaired: {}", scrub.mended);
+        let advice = "check its disk with `smartctl`. This ends when a scrub or `keelfs check --data` finds no damage";
+        return Problem::warning("damage-repaired", what, advice);
+    }
+    let what = format!("damaged records that are not repaired: {left}{}", in_files([scrub]));
+    Problem::warning("damage", what, "run `keelfs check --repair`, which repairs them, or says which files to restore")
+}
+
+/// `, in /a, /b`: the files with damage that is not repaired. Empty if the scrubs name none.
+pub fn in_files<'a>(scrubs: impl IntoIterator<Item = &'a ScrubStatus>) -> String {
+    let scrubs = Vec::from_iter(scrubs);
+    let findings = scrubs.iter().flat_map(|scrub| &scrub.findings).filter(|finding| !finding.mended);
+    // A scrub looks for the files of its first findings only.
+    let unrepaired: u64 = scrubs.iter().map(|scrub| scrub.damaged.saturating_sub(scrub.mended)).sum();
+    let more = if unrepaired > findings.clone().count() as u64 { " and perhaps in further files" } else { "" };
+    let files: BTreeSet<&str> = findings.flat_map(|finding| &finding.files).map(String::as_str).collect();
+    if files.is_empty() { String::new() } else { format!(", in {}{more}", Vec::from_iter(files).join(", ")) }
+}
