@@ -120,7 +120,7 @@ kill_mounts_under_stacks() {
         [ -e "$machine/saved" ] || violation "a database that has lost nothing on $machine could not save"
         container_is "$machine" paused paused || violation "the paused container on $machine was ended"
         container_is "$machine" stopping exited || violation "a container has started while its owner stopped it on $machine"
-        prints 'that do not work' "$machine" keelfs doctor
+        prints 'mounts: on a mount' "$machine" keelfs doctor
         follow_status "$machine" exempt once paused
     done
     stores keel2 task

@@ -1,10 +1,8 @@
 //! `keelfs doctor`: what to change on this machine and its connections, the most important first.
 //!
 //! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are
-//! constants beside the checks. The subcommand changes nothing, connects to no other nodes than those that the user
-//! or the settings name, and ends within ten seconds.
-//!
-//! Deliberately absent: the state of the cluster as a whole, which `keelfs status` and `keelfs check` show.
+//! constants beside the checks. The subcommand changes nothing, and ends within ten seconds. The problems of the
+//! cluster as a whole are those of `keelfs status`.
 
 mod finding;
 mod machine;
@@ -20,17 +18,19 @@ use crate::client;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::machine::settings::local::{Local, NODES};
-use crate::monitor::health::SnapshotsReport;
+use crate::monitor::health::Overview;
 use finding::{Check, Finding};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::time::timeout;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes
 /// first.
 const CHECK_TIME: Duration = Duration::from_secs(4);
+/// A silent node delays several requests in a row.
+const OVERVIEW_TIME: Duration = Duration::from_secs(9);
 
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
@@ -43,10 +43,10 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
     // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps.
     if is_superseded && findings.iter().any(|finding| finding.check == Check::Service && finding.change.is_some()) {
-        findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts));
+        findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
     }
     // The files of revoked keys look good, and so does a mount whose users still have its dead predecessor.
-    for check in [Check::Keys, Check::Mounts] {
+    for check in [Check::Keys, Check::Mounts, Check::Nodes, Check::DiskSpace] {
         if findings.iter().any(|finding| finding.check == check && finding.change.is_some()) {
             findings.retain(|finding| finding.check != check || finding.change.is_some());
         }
@@ -105,6 +105,7 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     if is_own_cluster && args.tls.is_none() && local.needs_root() {
         return vec![Check::Nodes.skipped("only root can read the private key of this machine")];
     }
+    let deadline = Instant::now() + OVERVIEW_TIME;
     // This may look up names.
     let remote = match timeout(
         CHECK_TIME,
@@ -120,30 +121,35 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
         Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
     };
-    let (probes, schedules, access) = tokio::join!(
+    let (probes, overview, access) = tokio::join!(
         nodes::probe_all(&remote, CHECK_TIME),
-        check_schedules(&remote),
+        timeout_at(deadline, overview(&remote)),
         timeout(CHECK_TIME, check_snapshot_access(&remote))
     );
-    let snapshots = schedules.into_iter().chain(access.ok().flatten());
+    let overview = overview.ok().flatten();
     let own_list = std::fs::read_to_string(NODES).ok().filter(|_| is_own_cluster).and_then(|list| list.parse().ok());
-    let members = nodes::reached(&remote, &probes, own_list).await;
-    let mut findings = [members, nodes::keys(&probes), nodes::disks(&probes), nodes::clocks(&probes)].concat();
-    findings.extend(nodes::stranded(&probes));
-    findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).chain(snapshots).collect()
+    let mut findings = nodes::reached(&probes, overview.as_ref(), own_list);
+    match &overview {
+        Some(overview) => findings.extend(nodes::problems(overview, &probes).into_iter().chain(schedules(overview))),
+        None => findings.push(Check::Cluster.skipped("no answer in time: see `keelfs status`")),
+    }
+    findings.extend(nodes::clocks(&probes));
+    findings
+        .extend([nodes::round_trips(&probes), nodes::versions(&probes), access.ok().flatten()].into_iter().flatten());
+    findings
 }
 
-/// A cluster may do without snapshots, so that is only mentioned. `None`: no named node tells.
-async fn check_schedules(remote: &Remote) -> Option<Finding> {
-    let deadline = Instant::now() + CHECK_TIME;
-    let asked = remote.nodes().iter().map(|node| remote.client().metrics_of(0, *node, deadline));
-    let report = join_all(asked).await.into_iter().find_map(|metrics| SnapshotsReport::parse(&metrics?))?;
-    Some(match (&report.schedules[..], report.failure()) {
-        (_, Some(problem)) => Check::Snapshots.bad(problem.what, problem.advice),
-        ([], _) => Check::Snapshots
-            .good("no schedule, so no undo; add one with `keelfs snapshot schedule hourly --every 1h --keep 24`"),
-        (all, _) => Check::Snapshots.good(format!("scheduled: {}", all.join(", "))),
-    })
+async fn overview(remote: &Remote) -> Option<Overview> {
+    Some(remote.overview(remote.roster().await.ok()?).await)
+}
+
+/// A cluster may do without snapshots, so that is only mentioned. `None`: no node tells, or a schedule fails.
+fn schedules(overview: &Overview) -> Option<Finding> {
+    let report = overview.tree_snapshots.as_ref().filter(|report| report.failing_schedules.is_empty())?;
+    Some(Check::Snapshots.good(match &report.schedules[..] {
+        [] => "no schedule, so no undo; add one with `keelfs snapshot schedule hourly --every 1h --keep 24`".into(),
+        all => format!("scheduled: {}", all.join(", ")),
+    }))
 }
 
 /// The risk is only mentioned, because the options of other machines are unknown. `None`: there is no snapshot.

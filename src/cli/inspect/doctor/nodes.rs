@@ -1,14 +1,11 @@
-//! The checks of the connections to the nodes that the user has named.
+//! The checks of the connections to the nodes that the user has named, and the problems of their cluster.
 
 use super::finding::{Check, Finding};
 use crate::client::Survey;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{
-    CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, damage, is_witness, setup, value,
-};
+use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, Overview, Problem, Severity};
 use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
-use crate::raft::Roster;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,18 +18,14 @@ const CLOCK_MAX: Duration = Duration::from_millis(500);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 /// The fastest of so many round trips counts: the others waited for something else.
 const ROUND_TRIPS: usize = 5;
-/// What is left of the ten seconds of the command.
-const LOOKUP_TIME: Duration = Duration::from_secs(2);
 
 /// What one node reported.
 pub struct Probe {
     address: SocketAddr,
     /// `Err`: why there was no response.
     status: Result<NodeStatus, String>,
-    roster: Option<Roster>,
     round_trip: Duration,
     clock: Option<ClockOffset>,
-    metrics: Option<String>,
 }
 
 pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
@@ -42,11 +35,10 @@ pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
 
 async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe {
     let status = remote.status_of(address, deadline).await;
-    let mut probe = Probe { address, status, roster: None, round_trip: Duration::MAX, clock: None, metrics: None };
-    let Ok(status) = &probe.status else { return probe };
-    // It is connected now.
-    probe.metrics = remote.client().metrics_of(status.node, address, deadline).await;
-    probe.roster = remote.client().roster_of(status.node, address, deadline).await;
+    let mut probe = Probe { address, status, round_trip: Duration::MAX, clock: None };
+    if probe.status.is_err() {
+        return probe;
+    }
     for _ in 0..ROUND_TRIPS {
         let begun = Instant::now();
         let clock = ClockOffset::measure(remote.client(), address, deadline).await;
@@ -63,28 +55,20 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
     probes.iter().filter_map(|probe| Some((probe, probe.status.as_ref().ok()?)))
 }
 
-/// Whether all members respond, to this machine and to their leader. `own_list`: the nodes that a client mounts.
-pub async fn reached(remote: &Remote, probes: &[Probe], own_list: Option<NodeList>) -> Vec<Finding> {
+/// Whether the named nodes respond. `own_list`: the nodes that a client mounts.
+pub fn reached(probes: &[Probe], overview: Option<&Overview>, own_list: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
     if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
         let advice = "run `keelfs setup --invitation - --new-keys`, and paste a new invitation";
         return vec![Check::Keys.bad(why, advice)];
     }
-    // The roster of the leader is the newest, and says which members respond to the leader.
-    let rosters = probes.iter().filter_map(|probe| probe.roster.as_ref()).filter(|roster| !roster.nodes.is_empty());
-    let roster = rosters.max_by_key(|roster| (roster.failure_tolerance().is_some(), roster.leader.is_some()));
-    let mut findings = Vec::new();
-    let mut addresses = BTreeMap::new();
-    if let Some(roster) = roster {
-        addresses = remote.client().addresses(roster, Instant::now() + LOOKUP_TIME).await;
-        findings.extend(own_list.and_then(|list| outdated(&list, roster)));
-        findings.extend(of_members(roster, &addresses, probes));
-    }
+    let members: Vec<_> = overview.iter().flat_map(|overview| &overview.nodes).map(|node| &node.report).collect();
+    let hosts = members.iter().map(|member| member.host.clone()).collect();
+    let mut findings = Vec::from_iter(own_list.and_then(|list| outdated(&list, hosts)));
     for probe in probes {
         let Err(why) = &probe.status else { continue };
-        let node = addresses.iter().find(|(_, address)| **address == probe.address);
-        let name = node.and_then(|(node, _)| Some(roster?.nodes.get(node)?.member.address.clone()));
-        let advice = if roster.is_some() && node.is_none() {
+        let name = members.iter().find(|member| member.address == probe.address).map(|member| member.host.clone());
+        let advice = if !members.is_empty() && name.is_none() {
             "no member has this address: correct the list of nodes"
         } else {
             "start the node there, or correct its address, or open its port in the firewall"
@@ -98,7 +82,7 @@ pub async fn reached(remote: &Remote, probes: &[Probe], own_list: Option<NodeLis
     let mixed = survey.choose().map_or_else(|error| Some(error.to_string()), |chosen| chosen?.1);
     findings.extend(mixed.map(|mixed| check.bad(mixed, "correct the list of nodes, on all machines")));
     let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
-    let members: BTreeSet<NodeId> = addresses.into_keys().collect();
+    let members: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
     if findings.is_empty() {
         let respond = if reached.len() == 1 { "responds" } else { "respond" };
         findings.push(check.good(format!("{} {respond}", nodes(&reached))));
@@ -110,76 +94,35 @@ pub async fn reached(remote: &Remote, probes: &[Probe], own_list: Option<NodeLis
     findings
 }
 
-/// What the probes alone do not show.
-fn of_members(roster: &Roster, addresses: &BTreeMap<NodeId, SocketAddr>, probes: &[Probe]) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let has_failed = |address| probes.iter().any(|probe| probe.address == address && probe.status.is_err());
-    for (node, entry) in &roster.nodes {
-        let name = &entry.member.address;
-        match addresses.get(node) {
-            None => findings.push(Check::Nodes.bad(
-                format!("cannot look up {name}, which is node {node}"),
-                "check DNS and /etc/hosts. If the machine is lost, replace or remove its node (docs/membership.md)",
-            )),
-            Some(address) if entry.answers == Some(false) && !has_failed(*address) => {
-                findings.push(Check::Nodes.bad(format!("the leader does not reach {name}"), "see `keelfs status`"));
-            }
-            Some(_) => {}
-        }
-    }
-    if roster.leader.is_none() {
-        findings.push(Check::Nodes.bad("the nodes have no leader", "see `keelfs status`"));
-    }
-    findings
-}
-
 /// A running mount follows the members, but the next one starts from the list.
-fn outdated(list: &NodeList, roster: &Roster) -> Option<Finding> {
+fn outdated(list: &NodeList, members: BTreeSet<String>) -> Option<Finding> {
     let listed: BTreeSet<_> = list.0.iter().map(ToString::to_string).collect();
-    let members: BTreeSet<_> = roster.nodes.values().map(|entry| entry.member.address.clone()).collect();
-    (listed != members).then(|| {
+    (!members.is_empty() && listed != members).then(|| {
         let members = Vec::from_iter(members).join(",");
         Check::Nodes.bad(format!("this client knows {list}, but the members are {members}"), "run `keelfs setup`")
     })
 }
 
-/// Nodes that accept other keys than the rest.
-pub fn keys(probes: &[Probe]) -> Vec<Finding> {
-    let report = |(probe, status): (&Probe, &NodeStatus)| {
-        Some(NodeReport::of(status.node, probe.address, Ok(status.clone())).with_metrics(probe.metrics.as_ref()?))
+/// What needs attention according to `keelfs status`, unless a probe has found the same.
+pub fn problems(overview: &Overview, probes: &[Probe]) -> Vec<Finding> {
+    let finding = |problem: &Problem| {
+        let report = problem.node.and_then(|node| overview.report(node));
+        let probe = probes.iter().find(|probe| report.is_some_and(|report| report.address == probe.address));
+        let check = match problem.name {
+            "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
+            "wrong-clock" if probe.is_some() || report.is_none() => return None,
+            "wrong-clock" => Check::Clock,
+            "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
+            "disk-full" | "disk-fills-up" | "cluster-full" => Check::DiskSpace,
+            "keys-differ" | "keys-refused" | "keys-expire" => Check::Keys,
+            "programs-stranded" => Check::Mounts,
+            "schedule-fails" => Check::Snapshots,
+            _ => Check::Cluster,
+        };
+        let label = report.map(|report| report.label() + ": ").unwrap_or_default();
+        Some(check.bad(label + &problem.what, &problem.advice))
     };
-    let reports: Vec<NodeReport> = responding(probes).filter_map(report).collect();
-    let warnings = setup(&reports).into_iter().filter(|problem| problem.severity == Severity::Warning);
-    let found = warnings.map(|Problem { node, what, advice, .. }| {
-        Check::Keys.bad(node.map(|node| format!("node {node}: ")).unwrap_or_default() + &what, advice)
-    });
-    found.collect()
-}
-
-/// Disks of the nodes that are full or damaged.
-pub fn disks(probes: &[Probe]) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (probe, status @ NodeStatus { node, replica, .. }) in responding(probes) {
-        if replica.storage_full {
-            // Deleted files free nothing on a witness.
-            let is_witness = probe.metrics.as_ref().is_some_and(|metrics| is_witness(metrics, *node));
-            let advice =
-                if is_witness { "see `keelfs status`" } else { "free space there, or delete files of the tree" };
-            findings.push(Check::DiskSpace.bad(format!("the disk of node {node} is full"), advice));
-        }
-        for Problem { what, advice, .. } in damage(&NodeReport::of(*node, probe.address, Ok(status.clone()))) {
-            findings.push(Check::Nodes.bad(format!("node {node}: {what}"), advice));
-        }
-    }
-    findings
-}
-
-/// The containers and services that the mounts of any machine cannot bring back.
-pub fn stranded(probes: &[Probe]) -> Option<Finding> {
-    let (newest, _) = responding(probes).max_by_key(|(_, status)| status.replica.applied)?;
-    let count = value(newest.metrics.as_ref()?, "keelfs_stranded_programs").filter(|count| *count > 0.0)?;
-    let found = format!("containers and services of the cluster that do not work: {count}");
-    Some(Check::Mounts.bad(found, "run `keelfs status`, which names each of them with a remedy"))
+    overview.problems.iter().filter(|problem| problem.severity != Severity::Notice).filter_map(finding).collect()
 }
 
 pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
