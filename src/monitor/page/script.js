@@ -71,29 +71,28 @@ const sentence = text => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 const HEADLINES = { healthy: 'Healthy', attention: 'Needs attention', unavailable: 'Files are unavailable' };
 
-const safety = ({ may_fail, voters }) => {
+const safety = ({ may_fail, voters, nodes }) => {
   if (may_fail == null) return 'Files can be neither read nor changed now.';
+  if (2 * nodes.filter(node => node.unready).length >= voters) return 'Too few nodes are ready to store new data.';
   if (voters === 1) return 'The only node is running. If it fails, files are unavailable.';
   if (may_fail === 0) return 'All files are available, but the next failure of a node stops the cluster.';
   return `All files are available, even if ${plural(may_fail, 'more node fails', 'more nodes fail')}.`;
 };
 
+// Nodes that have joined with only an address have no name.
+const machine = node => (node.host === node.address ? node.name : node.host.replace(/:7700$/, '')) || `Node ${node.id}`;
+const machineOf = id => machine(overview.nodes.find(node => node.id === id));
+
 const voter = node => {
-  const state = node.error ? 'down' : node.id === overview.leader ? 'leads' : 'follows';
-  const word = { down: 'down', leads: 'leads', follows: 'ready' }[state];
-  return el('li', { class: state }, el('span', { class: 'hidden' }, 'Node '), String(node.id), el('small', {}, word));
+  const state = node.error ? 'down' : node.unready ? 'unready' : node.id === overview.leader ? 'leads' : 'ready';
+  return el('li', { class: state }, machine(node), el('small', {}, state === 'unready' ? 'not ready' : state));
 };
 
-const nodeLabel = (nodes, id) => {
-  const named = nodes.find(node => node.id === id && node.host !== node.address);
-  return named ? `node ${id} (${named.host.replace(/:7700$/, '')})` : `node ${id}`;
-};
-
-const problem = ({ severity, node, what, advice }, nodes) =>
+const problem = ({ severity, node, what, advice }) =>
   el(
     'li',
     { class: severity },
-    el('strong', {}, withCode(sentence(node ? `${nodeLabel(nodes, node)}: ${what}` : what))),
+    el('strong', {}, withCode(node ? `${machineOf(node)}: ${what}.` : sentence(what))),
     withCode(sentence(advice)),
   );
 
@@ -142,6 +141,11 @@ const snapshots = all => {
   return `${kept}. Newest: ${all.newest}, ${moment(1000 * all.newest_seconds)}`;
 };
 
+const backups = all => {
+  if (!all) return '';
+  return all.newest_seconds ? `Last backup: ${moment(1000 * all.newest_seconds)}` : 'No nightly backup';
+};
+
 const storage = ({ used_bytes: used, free_bytes: free, files, file_bytes: data }) => {
   if (used == null || free == null)
     return el('section', {}, el('h3', {}, 'Storage'), el('p', { class: 'figure' }, '–'));
@@ -158,6 +162,7 @@ const storage = ({ used_bytes: used, free_bytes: free, files, file_bytes: data }
     ),
     el('p', {}, files == null ? '' : `${plural(files, 'file or directory', 'files and directories')}, ${bytes(data)}`),
     el('p', {}, snapshots(overview.tree_snapshots)),
+    el('p', {}, backups(overview.backups)),
   );
 };
 
@@ -166,6 +171,7 @@ const ROLES = {
   follower: 'Follows',
   learner: 'Copies, has no vote',
   candidate: 'Wants to lead',
+  deposed: 'No longer leads',
   down: 'Does not answer',
 };
 
@@ -178,8 +184,8 @@ const nodeRow = node => {
     el(
       'th',
       { role: 'rowheader', scope: 'row' },
-      `Node ${node.id}${node.witness ? ' (witness)' : ''}`,
-      el('small', {}, node.name ? `${node.name}, ${node.host}` : node.host),
+      `${machine(node)}${node.witness ? ' (witness)' : ''}`,
+      el('small', {}, machine(node) === `Node ${node.id}` ? node.host : `Node ${node.id}, ${node.host}`),
     ),
     el(
       'td',
@@ -291,7 +297,7 @@ const users = () => {
 
 const status = () => {
   if (!overview) return [el('p', { class: 'muted' }, lost ? '' : 'Asking the nodes …')];
-  const leader = overview.leader ? ` Node ${overview.leader} leads.` : ' No node leads.';
+  const leader = overview.leader ? ` ${machineOf(overview.leader)} leads.` : ' No node leads.';
   return [
     el(
       'section',
@@ -307,7 +313,7 @@ const status = () => {
     el(
       'ul',
       { class: 'problems', 'aria-label': 'What needs attention' },
-      overview.problems.map(each => problem(each, overview.nodes)),
+      overview.problems.map(problem),
     ),
     el('div', { class: 'figures' }, storage(overview.storage), speed('Changes', 'changes'), speed('Reads', 'reads')),
     el('h2', { class: 'title', id: 'nodes' }, 'Nodes'),
