@@ -37,7 +37,7 @@ groups:
           summary: "{{ $labels.instance }} of {{ $labels.job }} does not report metrics"
 
       - alert: KeelfsMemberLags
-        expr: keelfs_member_lag_entries > 10000
+        expr: keelfs_member_lag_entries >= 5000
         for: 15m
         labels:
           severity: warning
@@ -61,7 +61,9 @@ groups:
           summary: "The disk of {{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync a change"
 
       - alert: KeelfsWitnessFillsUp
-        expr: keelfs_disk_free_bytes < keelfs_witness_kept_bytes
+        expr: |
+          keelfs_disk_free_bytes < clamp_min(keelfs_witness_kept_bytes, 1 * 2^30)
+          unless on (job) min by (job) (keelfs_member_ready) == 1
         for: 1m
         labels:
           severity: warning
@@ -70,7 +72,7 @@ groups:
 
       - alert: KeelfsDiskFillsUp
         expr: |
-          keelfs_disk_free_bytes < 0.1 * (keelfs_disk_free_bytes + keelfs_log_size_bytes)
+          keelfs_disk_free_bytes < 0.1 * (keelfs_disk_size_bytes or keelfs_disk_free_bytes + keelfs_log_size_bytes) < 200 * 2^30
           or (keelfs_disk_free_bytes and predict_linear(keelfs_disk_free_bytes[6h], 24 * 3600) < 0)
         for: 30m
         labels:
@@ -85,6 +87,14 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} is full"
+
+      - alert: KeelfsDiskHangs
+        expr: keelfs_disk_hangs == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs"
 
       - alert: KeelfsDamage
         expr: keelfs_scrub_damaged_parts > 0
@@ -128,6 +138,14 @@ groups:
           severity: warning
         annotations:
           summary: "A directory of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
+
+      - alert: KeelfsSessionsRunOut
+        expr: max by (job) (keelfs_sessions) > 0.9 * 10000
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} uses {{ $value }} of its 10000 sessions"
 
       - alert: KeelfsScheduleFails
         expr: max by (job, name) (keelfs_tree_snapshot_schedule_failing) > 0

@@ -315,3 +315,44 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs, instance: w}
             exp_annotations: {summary: The witness w has 1GiB left for an absent node}
+
+  - name: other programs fill a small disk and a large one
+    interval: 1m
+    input_series:
+      - series: keelfs_disk_free_bytes{job="keelfs", instance="small"}
+        values: 8589934592x40
+      - series: keelfs_disk_size_bytes{job="keelfs", instance="small"}
+        values: 100000000000x40
+      - series: keelfs_log_size_bytes{job="keelfs", instance="small"}
+        values: 1000000000x40
+      - series: keelfs_disk_free_bytes{job="keelfs", instance="large"}
+        values: 800000000000x40
+      - series: keelfs_disk_size_bytes{job="keelfs", instance="large"}
+        values: 10000000000000x40
+    alert_rule_test:
+      - alertname: KeelfsDiskFillsUp
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, instance: small}
+            exp_annotations: {summary: The disk of small has 8GiB left}
+
+  - name: a disk hangs, and the sessions run out
+    interval: 1m
+    input_series:
+      - series: keelfs_disk_hangs{job="keelfs", instance="a"}
+        values: 0x5 1x5
+      - series: keelfs_sessions{job="keelfs", instance="a"}
+        values: 9000x5 9001x5
+    alert_rule_test:
+      - {alertname: KeelfsDiskHangs, eval_time: 5m}
+      - {alertname: KeelfsSessionsRunOut, eval_time: 5m}
+      - alertname: KeelfsDiskHangs
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, instance: a}
+            exp_annotations: {summary: The disk of a hangs}
+      - alertname: KeelfsSessionsRunOut
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs}
+            exp_annotations: {summary: keelfs uses 9001 of its 10000 sessions}
