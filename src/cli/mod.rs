@@ -70,7 +70,10 @@ pub fn main() -> ExitCode {
             {
                 error.message += &format!("; {hint}");
             }
-            output.error(&error);
+            // Without a message, the subcommand has printed the reason as its result.
+            if !error.message.is_empty() {
+                output.error(&error);
+            }
             error.exit.into()
         }
     }
@@ -141,6 +144,8 @@ fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
 fn log_filter(subcommand: &Subcommand) -> &'static str {
     match subcommand {
         Subcommand::Serve(_) => LOG_FILTER,
+        // cron would mail each warning about a connection.
+        Subcommand::Status(args) if args.check => "off",
         _ => "warn",
     }
 }

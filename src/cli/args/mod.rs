@@ -21,6 +21,7 @@ mod remote;
 mod serve;
 mod setup;
 mod snapshot;
+mod status;
 mod systemd;
 mod top;
 pub mod values;
@@ -42,6 +43,7 @@ pub use remote::*;
 pub use serve::*;
 pub use setup::*;
 pub use snapshot::*;
+pub use status::*;
 pub use systemd::*;
 pub use top::*;
 
@@ -147,11 +149,12 @@ pub enum Subcommand {
     /// Show the state of each node; the exit code reports whether the cluster works (health probe)
     #[command(
         after_help = "This is the health probe. The exit code is 0 if a majority of the nodes responds, so that files can be \
-        read and changed, and 5 if not.\nOther problems, such as a stopped node or a full disk, are printed and do not change \
-        the exit code.\n\nExamples:\n  keelfs status\n  keelfs status --node 10.0.0.1:7700 --json\n  \
+        read and changed, and 5 if not.\nOther problems, such as a stopped node or a full disk, are printed, but change \
+        the exit code only with --check.\n\nExamples:\n  keelfs status\n  keelfs status --check\n  keelfs status --wait && reboot\n  \
+        keelfs status --node 10.0.0.1:7700 --json\n  \
         keelfs status --node localhost --timeout 5 >/dev/null || echo no majority"
     )]
-    Status(RemoteArgs),
+    Status(StatusArgs),
     /// List the connected mounts and other clients, and what they hold
     #[command(
         after_help = "The cluster ends a session whose client has been silent for 30 s, and releases what it holds. A mount \

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 impl Cluster {
-    fn tool(&self, arguments: &[&str]) -> Finished {
+    pub fn tool(&self, arguments: &[&str]) -> Finished {
         run(self.tool_command().args(arguments), None, PATIENCE)
     }
 

@@ -1,4 +1,6 @@
-//! The metrics and the status page.
+//! The metrics, the status page, and the verdict of `keelfs status`.
 
 pub mod metrics;
 mod page;
+mod problems;
+mod verdict;

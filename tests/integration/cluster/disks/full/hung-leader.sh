@@ -12,3 +12,4 @@ for _ in {1..10}; do
     sleep 0.5
 done
 is "$leader" nodes_as leader
+says "node $leader: its disk hangs" keelfs status

@@ -31,6 +31,11 @@ fn a_hung_leader_stays_if_the_others_cannot_elect_one() {
     scene(include_str!("hung.sh"));
 }
 
+#[test]
+fn a_hung_leader_that_has_handed_over_is_not_shown_as_a_leader() {
+    scene(include_str!("deposed.sh"));
+}
+
 /// Holds [L5].
 #[test]
 fn an_interrupted_wait_leaves_no_lock() {

@@ -1,23 +1,20 @@
 //! `keelfs status`, and how a table of nodes looks.
 
-use crate::cli::args::RemoteArgs;
+mod check;
+mod news;
+
+use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::machine::cluster::status::{restart_advice, running_cluster};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::monitor::health::{
-    NodeReport, Severity, WitnessReport, clients, damage, leader, of_backups, of_clocks, of_losses, of_nodes,
-    of_snapshots, setup, summary,
-};
+use crate::monitor::health::{NodeReport, Severity, WitnessReport};
 use crate::net::is_revocation;
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::text::size;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, UNIX_EPOCH};
-
-/// How long the leader may take to list the mounts.
-const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(2);
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Format the reports as a table. Columns without values are left out.
 pub fn table(reports: &[NodeReport]) -> String {
@@ -36,13 +33,14 @@ pub fn table(reports: &[NodeReport]) -> String {
         "VERSION",
         "MOUNT",
         "SCRUBBED",
+        "FREE",
     ];
     // During an upgrade, one wants to know which nodes are done.
     let versions: BTreeSet<_> = reports.iter().filter_map(|report| report.version.as_ref()).collect();
     columns(heads, reports.iter().map(|report| row(report, versions.len() > 1)).collect())
 }
 
-fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
+fn row(report: &NodeReport, with_version: bool) -> [String; 15] {
     fn or_dash(value: Option<impl ToString>) -> String {
         value.map_or("-".into(), |v| v.to_string())
     }
@@ -67,36 +65,28 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
             or_dash(report.mount.as_ref().map(|path| path.display()))
         },
         or_dash(scrubbed.map(humantime::format_rfc3339_seconds)),
+        or_dash(report.free_bytes.map(size)),
     ]
 }
 
-/// `keelfs status`, the health probe. It prints the reports, and fails if there is no majority.
-pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
-    let remote = find::cluster(&args)?;
-    let mut roster = remote.roster().await?;
-    // A leader that has lost its majority may not have noticed, so the roles alone are not enough.
-    let (mut reports, majority) = tokio::join!(remote.reports(&roster), remote.has_majority(MAJORITY_TIMEOUT));
-    if majority {
-        // An election may have ended meanwhile.
-        roster = remote.roster().await?;
-        if leader(&reports).is_none() {
-            reports = remote.reports(&roster).await;
-        }
+/// `keelfs status`
+pub async fn status(args: StatusArgs, output: Output) -> ExitResult {
+    match args.wait {
+        Some(limit) => check::wait(&args.remote, limit, output).await,
+        None if args.check => check::check(args, output).await,
+        None => show(&args.remote, output).await,
     }
+}
+
+/// Prints the reports, and fails only if there is no majority.
+async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(args)?;
+    let (overview, has_majority) = remote.confirmed_overview().await?;
+    let reports: Vec<NodeReport> = overview.nodes.iter().map(|node| node.report.clone()).collect();
     output.show(&reports, || table(&reports))?;
-    let mut problems = of_nodes(&reports, &roster);
-    // The table shows the notices. Without a majority no member can be removed, but a full node may be the cause.
-    let responds = |node| reports.iter().any(|report| Some(report.id) == node && report.responds());
-    problems.retain(|problem| problem.severity != Severity::Notice && (majority || responds(problem.node)));
-    problems.extend(reports.iter().flat_map(damage));
-    problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports), of_clocks(&reports)].concat());
-    problems.extend(of_backups(&reports));
-    if let Some(leader) = reports.iter().find(|report| Some(report.id) == leader(&reports)) {
-        let activity = remote.client().activity_of(leader.id, leader.address, Instant::now() + ACTIVITY_TIMEOUT).await;
-        problems.extend(clients::old_mounts(&clients::clients(&activity.unwrap_or_default()), &reports));
-    }
-    for problem in problems {
-        warn(&problem.with_label(|id| reports.iter().find(|report| report.id == id).map(NodeReport::label)));
+    // The error below reports a missing majority.
+    for problem in overview.problems.iter().filter(|problem| has_majority || problem.severity != Severity::Critical) {
+        warn(&overview.describe(problem));
     }
     if !reports.iter().all(NodeReport::responds)
         && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster)
@@ -104,7 +94,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
     {
         warn(&advice);
     }
-    if !majority {
+    if !has_majority {
         return Err(no_majority(&reports));
     }
     warn_of_awaited(&remote).await;
@@ -116,7 +106,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
             output.print_text(&format!("{} is a witness, and {burden}", report.label()))?;
         }
     }
-    output.print_text(&summary(&reports, &roster))
+    output.print_text(&overview.summary)
 }
 
 /// A program that waits for a dead holder gets only an error number.
@@ -157,11 +147,17 @@ mod tests {
     fn a_table_leaves_out_columns_without_values() {
         let shown = table(&with_lags(vec![report(1, "Leader", 3), down(2)]));
         let lines: Vec<_> = shown.lines().collect();
-        assert_eq!(lines[0], "NODE  ADDRESS         PID  ROLE    TERM  LAST LOG  APPLIED  LAG  START  STATE HASH");
-        assert_eq!(lines[1], "1     127.0.0.1:7701  42   leader  3     9         8        0    6      abababababab");
-        assert_eq!(lines[2], "2     127.0.0.1:7702  -    down    -     -         -        -    -      -");
+        assert_eq!(
+            lines[0],
+            "NODE  ADDRESS         PID  ROLE    TERM  LAST LOG  APPLIED  LAG  START  STATE HASH    FREE"
+        );
+        assert_eq!(
+            lines[1],
+            "1     127.0.0.1:7701  42   leader  3     9         8        0    6      abababababab  1G"
+        );
+        assert_eq!(lines[2], "2     127.0.0.1:7702  -    down    -     -         -        -    -      -             -");
         let full = NodeReport { storage_full: Some(true), ..report(3, "Follower", 3) };
         let shown = table(&with_lags(vec![report(1, "Leader", 3), full]));
-        assert!(shown.lines().nth(2).unwrap().ends_with("abababababab  full"), "{shown}");
+        assert!(shown.lines().nth(2).unwrap().ends_with("abababababab  full     1G"), "{shown}");
     }
 }

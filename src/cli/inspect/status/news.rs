@@ -1,0 +1,100 @@
+//! `--news`: decides when the owner hears of the cluster again.
+//!
+//! A check has *news* if the problems have differed from the last message for several checks. So a reboot causes no
+//! message, a dead node causes one, and the node's return causes another. Checks are counted instead of minutes, because
+//! a wrong clock must not silence them.
+
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::monitor::health::{Problem, Severity, State};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+/// A message can get lost, so it is repeated after so many checks: daily, with one check a minute.
+const REMINDER_CHECKS: u32 = 24 * 60;
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Stored as JSON. A new field needs a default.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Memory {
+    /// The verdict and the problems of the last message.
+    pub state: State,
+    told: BTreeSet<String>,
+    /// For how many checks each problem has been new, or gone.
+    differences: BTreeMap<String, u32>,
+    silent_checks: u32,
+}
+
+impl Memory {
+    pub fn load(file: &Path) -> ExitResult<Memory> {
+        let Ok(found) = fs::metadata(file) else { return Ok(Memory::default()) };
+        let foreign = ExitError::usage(format!("{} is not a file of --news: name a new file", file.display()));
+        if !found.is_file() || found.len() > FILE_BYTES_MAX {
+            return Err(foreign);
+        }
+        let bytes = fs::read(file).context(|| format!("cannot read {}", file.display()))?;
+        if bytes.is_empty() { Ok(Memory::default()) } else { serde_json::from_slice(&bytes).or(Err(foreign)) }
+    }
+
+    pub fn save(&self, file: &Path) -> ExitResult {
+        let action = || format!("cannot write {}", file.display());
+        fs::write(file, serde_json::to_vec(self).context(action)?).context(action)
+    }
+
+    /// Count one check. Returns whether its result must be told.
+    pub fn observe(&mut self, state: State, problems: &[Problem], checks_min: u32) -> bool {
+        let present = keys(problems);
+        // A problem that comes and goes, as in a crash loop, must be told once. So a check without the problem takes
+        // back only one count, but a check with a problem that was told takes back all.
+        self.differences.retain(|key, checks| {
+            if !present.contains(key) && !self.told.contains(key) {
+                *checks = checks.saturating_sub(1);
+            }
+            *checks > 0 && !(present.contains(key) && self.told.contains(key))
+        });
+        for key in present.symmetric_difference(&self.told) {
+            *self.differences.entry(key.clone()).or_default() += 1;
+        }
+        self.silent_checks = self.silent_checks.saturating_add(1);
+        let is_reminder = !self.told.is_empty() && self.silent_checks >= REMINDER_CHECKS;
+        let has_news = is_reminder || self.differences.values().any(|checks| *checks >= checks_min);
+        if has_news {
+            *self = Memory { state, told: present, ..Memory::default() };
+        }
+        has_news
+    }
+}
+
+/// `NAME NODE NUMBER` of each problem but the notices. The texts would not do, because their figures change.
+fn keys(problems: &[Problem]) -> BTreeSet<String> {
+    let mut counts = BTreeMap::new();
+    let key = |problem: &Problem| {
+        let number = counts.entry((problem.name, problem.node)).or_insert(0);
+        *number += 1;
+        format!("{} {} {number}", problem.name, problem.node.unwrap_or(0))
+    };
+    problems.iter().filter(|problem| problem.severity != Severity::Notice).map(key).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each word is a check, and each digit a node that is down. Returns the numbers of the checks with news.
+    fn messages(checks: &str) -> Vec<usize> {
+        let mut memory = Memory::default();
+        let down = |node: char| Some(Problem { node: Some(node.to_digit(10)?.into()), ..Problem::warning("", "", "") });
+        let mut has_news =
+            |nodes: &str| memory.observe(State::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
+        checks.split(' ').zip(1..).filter(|(nodes, _)| has_news(nodes)).map(|(_, number)| number).collect()
+    }
+
+    #[test]
+    fn only_what_lasts_is_told() {
+        assert_eq!(messages("1 1 1 2 2 2 3 3 3 - 1 1 1 -"), [0; 0], "reboots");
+        assert_eq!(messages("1 1 1 1 1 12 12 12 12 2 - - - - - - -"), [4, 9, 13], "two failures, and their end");
+        assert_eq!(messages("1 1 - 1 1 - 1 1 - - - 1 - - - 1"), [8], "a crash loop");
+        assert_eq!(messages(&"1 ".repeat(3000)), [4, 1444, 2884], "reminders");
+    }
+}
