@@ -34,6 +34,8 @@ source "$here/order.bash"
 source "$here/nightly.bash"
 # shellcheck source=tests/machines/stack.bash
 source "$here/stack.bash"
+# shellcheck source=tests/machines/alarms.bash
+source "$here/alarms.bash"
 
 cd "$RECORDS"
 mapfile -t events <events
