@@ -4,7 +4,7 @@
 
 receiver=10.79.0.254
 # After so long without a ping, a dead man's switch raises its alarm.
-alarm_seconds=120
+alarm_seconds=90
 
 start_receiver() {
     ip address add $receiver/24 dev switch
