@@ -237,11 +237,10 @@ impl Remote {
         Box::pin(gather_members(self.client(), roster, addresses)).await.0
     }
 
-    /// The state and the problems of the cluster with these members.
-    pub async fn overview(&self, roster: Roster) -> Overview {
-        // A name that does not resolve must leave time for the other members.
-        let deadline = Instant::now() + LEADER_TIMEOUT.max(self.timeout / 3);
-        let addresses = self.client().addresses(&roster, deadline).await;
+    /// The state and the problems of the cluster with these members. A name that does not resolve within `lookup_time`
+    /// counts as down.
+    pub async fn overview(&self, roster: Roster, lookup_time: Duration) -> Overview {
+        let addresses = self.client().addresses(&roster, Instant::now() + lookup_time).await;
         Box::pin(Watch::new(self.client().clone()).sample_of(roster, addresses)).await
     }
 
@@ -249,12 +248,14 @@ impl Remote {
     /// so the reports alone are not enough.
     pub async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
         let roster = self.roster().await?;
-        let (mut overview, has_majority) = tokio::join!(self.overview(roster), self.has_majority(MAJORITY_TIMEOUT));
+        let lookup_time = LEADER_TIMEOUT.max(self.timeout / 3);
+        let (mut overview, has_majority) =
+            tokio::join!(self.overview(roster, lookup_time), self.has_majority(MAJORITY_TIMEOUT));
         if !has_majority {
             overview.note_missing_majority();
         } else if overview.may_fail.is_none() {
             // An election has ended meanwhile.
-            overview = self.overview(self.roster().await?).await;
+            overview = self.overview(self.roster().await?, lookup_time).await;
         }
         Ok((overview, has_majority))
     }

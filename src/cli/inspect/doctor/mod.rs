@@ -31,6 +31,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 const CHECK_TIME: Duration = Duration::from_secs(4);
 /// A silent node delays several requests in a row.
 const OVERVIEW_TIME: Duration = Duration::from_secs(9);
+const LOOKUP_TIME: Duration = Duration::from_secs(2);
 
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
@@ -131,7 +132,8 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
     let mut findings = nodes::reached(&probes, overview.as_ref(), own_list);
     match &overview {
         Some(overview) => findings.extend(nodes::problems(overview, &probes).into_iter().chain(schedules(overview))),
-        None => findings.push(Check::Cluster.skipped("no answer in time: see `keelfs status`")),
+        None if findings.iter().any(|finding| finding.change.is_some()) => {}
+        None => findings.push(Check::Cluster.bad("not all members have answered in time", "see `keelfs status`")),
     }
     findings.extend(nodes::clocks(&probes));
     findings
@@ -140,7 +142,7 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
 }
 
 async fn overview(remote: &Remote) -> Option<Overview> {
-    Some(remote.overview(remote.roster().await.ok()?).await)
+    Some(remote.overview(remote.roster().await.ok()?, LOOKUP_TIME).await)
 }
 
 /// A cluster may do without snapshots, so that is only mentioned. `None`: no node tells, or a schedule fails.

@@ -47,7 +47,7 @@ is 'broken broken broken dependent.service failed failed.service' on_one_line sh
 
 echo ngnix >>/etc/keelfs/containers
 refused 'lists ngnix.service, which systemd cannot load' keelfs doctor
-has_said 'that do not work: 8'
+is 8 grep -c 'mounts: on a mount' said
 
 # Giving up ends every warning: `docker rm`, `docker update --restart no`, and `systemctl reset-failed NAME`.
 rm -r "$MOCKS/containers/once"
