@@ -326,9 +326,11 @@ async fn gather_with_metrics(
     let of_leader = leader.and_then(|leader| metrics.get(&leader)).map_or("", String::as_str);
     for report in &mut reports {
         let id = report.id;
-        let is_set = |name| Some(value(of_leader, &format!("keelfs_member_{name}{{member=\"{id}\"}}"))? > 0.0);
-        report.ready = is_set("ready");
-        report.shutting_down = is_set("shutting_down") == Some(true);
+        let is_set = |text, name| Some(value(text, &format!("keelfs_member_{name}{{member=\"{id}\"}}"))? > 0.0);
+        report.ready = is_set(of_leader, "ready");
+        // A leader of an earlier release does not tell.
+        let by_itself = || is_set(metrics.get(&id)?, "shutting_down");
+        report.shutting_down = is_set(of_leader, "shutting_down").or_else(by_itself) == Some(true);
         report.down_seconds = silent_seconds(of_leader, id).filter(|_| !report.responds());
         report.catch_up = report.catch_up.or(catching_up::parse(of_leader, id));
         // A node whose disk hangs cannot store the new term.
