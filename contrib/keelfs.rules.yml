@@ -72,7 +72,7 @@ groups:
 
       - alert: KeelfsDiskFillsUp
         expr: |
-          keelfs_disk_free_bytes < 0.1 * (keelfs_disk_size_bytes or keelfs_disk_free_bytes + keelfs_log_size_bytes) < 200 * 2^30
+          keelfs_disk_free_bytes < 0.1 * clamp_min(keelfs_disk_size_bytes or keelfs_disk_free_bytes + keelfs_log_size_bytes, 2^30) < 200 * 2^30
           or (keelfs_disk_free_bytes and predict_linear(keelfs_disk_free_bytes[6h], 24 * 3600) < 0)
         for: 30m
         labels:

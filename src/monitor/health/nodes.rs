@@ -82,8 +82,10 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     // Earlier releases do not tell the size of their disk.
     let disk = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
     let ample = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
-    if free < ample && (free as f64) < FREE_SHARE_MIN * disk as f64 {
-        let what = format!("its disk has only {} of {} free", size(free), size(disk));
+    // On a tiny disk, the rest of the last segment would be more than this share.
+    if free < ample && (free as f64) < FREE_SHARE_MIN * disk.max(LOW_BYTES) as f64 {
+        let of_all = report.disk_bytes.map(|bytes| format!(" of {}", size(bytes))).unwrap_or_default();
+        let what = format!("its disk has only {}{of_all} free", size(free));
         return Some(Problem::warning("disk-fills-up", what, advice));
     }
     (free < LOW_BYTES).then(|| Problem::notice("little-space", format!("it has only {} free", size(free)), advice))

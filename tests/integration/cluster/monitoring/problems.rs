@@ -111,6 +111,7 @@ fn the_problems_of_nodes_have_the_thresholds_of_their_alerts() {
     agrees("KeelfsMemberLags", ">= 5000", [4999, 5000], |node, lag| node.lag = Some(lag));
     agrees("KeelfsDiskFillsUp", "< 0.1", [100, 99], |node, free| set_disk(node, free * GIB, 1000 * GIB));
     agrees("KeelfsDiskFillsUp", "< 200 * 2^30", [200, 199], |node, free| set_disk(node, free * GIB, 9000 * GIB));
+    agrees("KeelfsDiskFillsUp", ", 2^30)", [103, 102], |node, free| set_disk(node, free << 20, 600 << 20));
     agrees("KeelfsDiskFull", "== 1", [0, 1], |node, full| node.storage_full = Some(full == 1));
     agrees("KeelfsDiskHangs", "== 1", [0, 1], metric("keelfs_disk_hangs"));
     agrees("KeelfsMountDown", "> 0", [0, 1], metric("keelfs_mount_down{reason=\"\"}"));
