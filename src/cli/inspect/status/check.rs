@@ -4,6 +4,7 @@ use super::news;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, duration};
+use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::process::within;
 use crate::monitor::health::{Member, Problem, State};
@@ -100,6 +101,7 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
     let begun = Instant::now();
     // One look could fall between the two notices of a machine that shuts down.
     let mut were_all_ready = false;
+    let mut has_told_why = false;
     loop {
         let verdict = match Verdict::of(args).await {
             Err(why) if why.exit == Exit::Usage => return Err(why),
@@ -112,6 +114,10 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
             verdict.print(output)?;
             let why = format!("not all nodes are ready after {}: stop no further node", duration(limit));
             return Err(ExitError::new(Exit::Unavailable, why));
+        }
+        if !verdict.are_all_ready && !has_told_why {
+            warn(&format!("waiting for all nodes to be ready:\n{}", verdict.lines.join("\n")));
+            has_told_why = true;
         }
         were_all_ready = verdict.are_all_ready;
         sleep(WAIT_INTERVAL).await;
