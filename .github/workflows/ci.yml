@@ -1,7 +1,7 @@
-# Runs the gate for changes, and builds the Debian packages.
+# Runs the gate for changes, builds the Debian packages, and attaches them to the release of a tag.
 #
-# Both jobs run as root in a container with Debian 12. tests/run/machines needs Debian, and a package needs a C library at least as new as
-# that of the system on which it was built. The version of Rust is `rust-version` of Cargo.toml.
+# The gate and the builds run as root in a container with Debian 12. tests/run/machines needs Debian, and a package needs a C library at
+# least as new as that of the system on which it was built. The version of Rust is `rust-version` of Cargo.toml.
 name: CI
 
 on:
@@ -81,3 +81,29 @@ jobs:
           name: keelfs-${{ matrix.arch }}
           path: target/keelfs*.deb
           if-no-files-found: error
+
+  release:
+    if: startsWith(github.ref, 'refs/tags/v')
+    needs: [gate, package]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          pattern: keelfs-*
+          merge-multiple: true
+      - name: Attach the packages and their checksums
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          packages=(keelfs.deb keelfs-arm64.deb)
+          sha256sum "${packages[@]}" >SHA256SUMS
+          # The release exists if its tag was created on GitHub, or if this job is repeated.
+          if gh release view "$GITHUB_REF_NAME"; then
+            gh release upload "$GITHUB_REF_NAME" --clobber "${packages[@]}" SHA256SUMS
+          else
+            gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes "${packages[@]}" SHA256SUMS
+          fi

@@ -1,6 +1,7 @@
 //! The Debian package, installed with the real `dpkg` on a simulated machine, and what its service tells systemd.
 
 use crate::cluster::manual::machines::Machines;
+use crate::cluster::manual::{examples, page};
 use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, lacks, machine, process};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
@@ -19,6 +20,8 @@ fn the_package_is_installed_upgraded_and_purged() {
     }
     let Some(machines) = Machines::start(1) else { return };
     let run = |script: &str| machines.run(1, script).expect_success();
+    run("sha256sum keelfs.deb >SHA256SUMS");
+    run(&examples(&page("docs/installation.md"), "bash")[0].text);
     run(include_str!("package/install.sh"));
     let unstarted = machines.run(1, "keelfs serve --config /etc/keelfs/keelfs.toml");
     assert_eq!(unstarted.status.and_then(|status| status.code()), Some(78), "{}", unstarted.stderr);
