@@ -33,7 +33,7 @@ pub fn disk_space(data: &Path) -> Finding {
         Err(why) => return check.skipped(format!("cannot read {}: {why}", data.display())),
     };
     let found = format!("{} free for {}", size(free), data.display());
-    check.judge(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move the data directory to a larger one")
+    check.judge(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
 }
 
 /// The time of a sync in the data directory, with a file that has no name.

@@ -2,6 +2,7 @@
 
 use super::{ADMIN, GUIDES, Machines, RECIPES, ip};
 use crate::cluster::manual::{Example, examples, page, pages};
+use crate::cluster::shell::{FUNCTIONS, variable};
 use crate::common::process::{Finished, wait};
 use crate::common::{PATIENCE, lacks, wait_for};
 use std::fs;
@@ -118,6 +119,16 @@ fn a_cluster_is_set_up_and_changed_step_by_step() {
     machines.wait_for_voters(&[1, 2, 4, 5]);
     machines.run(4, "keelfs leave").expect_success();
     machines.wait_for_voters(&[1, 2, 5]);
+}
+
+#[test]
+fn a_node_moves_to_a_larger_disk_or_stays_intact() {
+    let Some(machines) = Machines::start(1) else { return };
+    machines.set_up(1);
+    let procedure = variable("PROCEDURE", &examples(&page("docs/disks.md"), "bash")[0].text);
+    let script = [FUNCTIONS, &procedure, include_str!("larger_disk.sh")].concat();
+    fs::write(machines.files(1).join("srv/script"), script).expect("a script");
+    machines.run(1, "bash /srv/script").expect_success();
 }
 
 fn commands_of(name: &str) -> Vec<Example> {
