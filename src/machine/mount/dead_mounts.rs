@@ -119,6 +119,10 @@ impl Search {
         let mounts = workloads::mounts_of(pid);
         let own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
         for mount in &mounts {
+            // With hundreds of bind mounts, the comparisons below are slow.
+            if self.living.contains(&mount.device) {
+                continue;
+            }
             let is_behind_own = own.iter().any(|own| mount.link.starts_with(&own.link) && mount.link != own.link);
             if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
                 return true;
@@ -127,7 +131,7 @@ impl Search {
         false
     }
 
-    fn has_dead_file(&mut self, pid: u32, mut files: Vec<Use>) -> bool {
+    pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<Use>) -> bool {
         files.retain(|file| self.recorded.contains(&file.device));
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
     }

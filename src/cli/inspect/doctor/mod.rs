@@ -26,12 +26,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes
-/// first.
+/// The time limit for finding the addresses of the nodes, and then that of the checks of the connections.
 const CHECK_TIME: Duration = Duration::from_secs(4);
 /// A silent node delays several requests in a row.
 const OVERVIEW_TIME: Duration = Duration::from_secs(9);
 const LOOKUP_TIME: Duration = Duration::from_secs(2);
+/// The checks of this machine run beside both steps.
+const LOCAL_CHECK_TIME: Duration = CHECK_TIME.saturating_mul(2);
 
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
@@ -75,29 +76,35 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
     };
     let is_node = data.is_some();
     let for_mounts = local.clone();
-    let checks: [LocalCheck; 10] = [
-        (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
+    // These checks do little but wait for a disk or a mount, so a timeout is a finding.
+    let of_storage: [LocalCheck; 4] = [
         with_data(Check::DiskSpace, machine::disk_space),
-        with_data(Check::OpenFiles, machine::open_files),
         with_data(Check::DiskSync, machine::disk_sync),
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
+    ];
+    let others: [LocalCheck; 6] = [
+        (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
+        with_data(Check::OpenFiles, machine::open_files),
         (Check::Mounts, Box::new(volumes::check)),
         (Check::Backup, Box::new(move || machine::backup(is_node).into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];
-    let results = checks.into_iter().map(async |(check, run)| {
-        match timeout(CHECK_TIME, tokio::task::spawn_blocking(run)).await {
-            Ok(Ok(findings)) => findings,
-            Ok(Err(why)) => vec![check.skipped(format!("the check failed: {why}"))],
-            Err(_) => vec![check.bad(
-                format!("no result within {CHECK_TIME:?}"),
-                "the kernel does not respond: look for errors of a disk or a mount with `dmesg`",
-            )],
-        }
-    });
-    join_all(results).await.concat()
+    let advice = "a disk or a mount may be overloaded, or hang: try again, and look for errors with `dmesg`";
+    let of_storage = of_storage.map(|check| run_in_time(check, Some(advice)));
+    let others = others.map(|check| run_in_time(check, None));
+    join_all(of_storage.into_iter().chain(others)).await.concat()
+}
+
+async fn run_in_time((check, run): LocalCheck, advice_after_timeout: Option<&str>) -> Vec<Finding> {
+    let late = format!("no result within {LOCAL_CHECK_TIME:?}");
+    match (timeout(LOCAL_CHECK_TIME, tokio::task::spawn_blocking(run)).await, advice_after_timeout) {
+        (Ok(Ok(findings)), _) => findings,
+        (Ok(Err(why)), _) => vec![check.skipped(format!("the check failed: {why}"))],
+        (Err(_), Some(advice)) => vec![check.bad(late, advice)],
+        (Err(_), None) => vec![check.skipped(late)],
+    }
 }
 
 async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> {

@@ -39,9 +39,11 @@ pub fn check(local: &Local) -> Vec<Finding> {
     for (path, wanted) in of_fstab().into_iter().chain(of_node(local)) {
         mounts.insert(points::absolute(&path).unwrap_or(path), Some(wanted));
     }
+    let servers = Daemon::all(&Service::AnyMount);
     // At the same time: each may take some seconds.
     let mut findings: Vec<Finding> = std::thread::scope(|scope| {
-        let judged: Vec<_> = mounts.iter().map(|(path, wanted)| scope.spawn(|| judge(path, wanted.as_ref()))).collect();
+        let judged: Vec<_> =
+            mounts.iter().map(|(path, wanted)| scope.spawn(|| judge(path, wanted.as_ref(), &servers))).collect();
         let failed = |_| CHECK.skipped("the check of a mount has failed");
         judged.into_iter().map(|judged| judged.join().unwrap_or_else(failed)).collect()
     });
@@ -126,7 +128,7 @@ fn of_fstab() -> Vec<(PathBuf, Wanted)> {
     all
 }
 
-fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
+fn judge(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
     let shown = shell_word(path);
     if let Some(Wanted { file, options, command, .. }) = wanted {
         if let Err(why) = check_options(options) {
@@ -141,10 +143,11 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         None => format!("run `keelfs umount {shown}`, and mount it again"),
     };
     let renew = if wanted.is_some_and(|wanted| wanted.can_remount) { "run `keelfs remount`" } else { &remount };
+    let processes: Vec<_> = servers.iter().filter(|server| server.mount_point().as_deref() == Some(path)).collect();
     match probe::health(path) {
-        Health::Responds => match difference(path, wanted) {
+        Health::Responds => match difference(&processes, path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), renew),
-            None if processes_of(path).iter().any(Daemon::is_outdated) => CHECK.bad(
+            None if processes.into_iter().any(Daemon::is_outdated) => CHECK.bad(
                 format!("programs still use a former mount of {shown}, which runs another release"),
                 "restart the containers and other programs that kept running while it was unmounted",
             ),
@@ -182,15 +185,8 @@ fn check_options(options: &str) -> ExitResult {
     mount_options(&others).map(drop)
 }
 
-fn processes_of(path: &Path) -> Vec<Daemon> {
-    let mut processes = Daemon::all(&Service::AnyMount);
-    processes.retain(|process| process.mount_point().as_deref() == Some(path));
-    processes
-}
-
 /// A mount keeps its program and its options through upgrades and restarts of the node.
-fn difference(path: &Path, wanted: Option<&Wanted>) -> Option<String> {
-    let processes = processes_of(path);
+fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&Wanted>) -> Option<String> {
     // After a lazy unmount, a former process may still run. So one process that fits is enough.
     let differences: Option<Vec<_>> = processes.iter().map(|process| difference_of(process, path, wanted)).collect();
     differences?.pop()

@@ -6,7 +6,8 @@ use crate::fuse::proc;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::{Search, replaced_devices};
 use crate::machine::mount::probe::{self, Health};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 /// A finding names so many, and counts the others.
 const NAMES_MAX: usize = 20;
@@ -20,11 +21,21 @@ pub fn check() -> Vec<Finding> {
 
 fn on_dead_mounts() -> Option<Finding> {
     let mut search = Search::for_all();
-    let users = list_of(proc::processes().filter(|pid| search.is_hit(*pid)))?;
+    let mut by_view = BTreeMap::new();
+    let is_user = |pid: &u32| {
+        let has_dead_volume = *by_view.entry(view_of(*pid)).or_insert_with(|| search.has_dead_volume(*pid));
+        has_dead_volume || search.has_dead_file(*pid, workloads::files_of(*pid))
+    };
+    let users = list_of(proc::processes().filter(is_user))?;
     Some(Check::Mounts.bad(
         format!("a mount whose process has ended is still used by {users}"),
         "restart each of them: until then, it gets \"Transport endpoint is not connected\" there",
     ))
+}
+
+/// Processes with the same namespace and root see the same mounts, so one search of that long table serves them all.
+fn view_of(pid: u32) -> [Option<PathBuf>; 2] {
+    [workloads::namespace_of(pid, "mnt"), std::fs::read_link(format!("/proc/{pid}/root")).ok()]
 }
 
 fn on_replaced_mounts() -> Option<Finding> {
