@@ -4,6 +4,7 @@ use crate::cli::args::SetupArgs;
 use crate::cli::config;
 use crate::cli::output::Output;
 use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::containers;
 use crate::machine::keys::invitation::Invitation;
 use crate::machine::settings::{AUTHORITY, SETTINGS};
 use crate::machine::setup::machine::{Choices, Machine, lock_settings};
@@ -44,6 +45,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     if let Some(FailureTolerance { voters, may_fail, .. }) = &tolerance {
         if let Some(mount) = &machine.mount {
             lines.push(format!("{} is ready.", mount.display()));
+            lines.extend(containers::hint());
         }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
         let next = match voters {

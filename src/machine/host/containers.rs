@@ -3,6 +3,7 @@
 use crate::durable;
 use crate::fuse::{self, MountOptions};
 use crate::machine::error::{Context, ExitResult};
+use crate::machine::process::programs;
 use std::path::Path;
 
 /// Volumes are several times as fast with this option.
@@ -11,6 +12,8 @@ const WRITE_BEHIND: &str = "write-behind";
 const SNAPSHOTS: &str = "snapshots=root";
 /// With these options, a program meets only a slow disk or a crash. Each is paired with its opposite.
 const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
+/// Prepares a machine that is already set up.
+pub const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
 /// Exists on a machine that was prepared for containers.
 pub const LIST: &str = "/etc/keelfs/containers";
 const DEFAULT_LIST: &str = "\
@@ -43,6 +46,15 @@ pub fn must_keep_running(service: &str) -> bool {
 
 pub fn are_chosen() -> bool {
     Path::new(LIST).exists()
+}
+
+/// `None`: this machine is prepared for containers, or has no engine.
+pub fn hint() -> Option<String> {
+    if are_chosen() {
+        return None;
+    }
+    let engine = ["docker", "podman", "k3s", "kubelet"].into_iter().find(|name| programs::find(name).is_some())?;
+    Some(format!("{engine} is installed: before containers use the mount, run `{PREPARING_COMMAND}`"))
 }
 
 /// What a mount with these comma-separated options lacks. The administrator's own choices stay.

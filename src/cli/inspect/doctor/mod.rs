@@ -76,6 +76,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
     };
     let is_node = data.is_some();
     let for_mounts = local.clone();
+    let for_containers = local.clone();
     // These checks do little but wait for a disk or a mount, so a timeout is a finding.
     let of_storage: [LocalCheck; 4] = [
         with_data(Check::DiskSpace, machine::disk_space),
@@ -83,9 +84,10 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
     ];
-    let others: [LocalCheck; 6] = [
+    let others: [LocalCheck; 7] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::OpenFiles, machine::open_files),
+        (Check::Mounts, Box::new(move || mounts::check_containers(&for_containers))),
         (Check::Mounts, Box::new(volumes::check)),
         (Check::Backup, Box::new(move || machine::backup(is_node).into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),

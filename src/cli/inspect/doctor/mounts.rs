@@ -1,6 +1,7 @@
 //! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
 
 use super::finding::{Check, Finding};
+use super::volumes;
 use crate::fuse::{self, MountOptions, table};
 use crate::machine::console::shell_word;
 use crate::machine::error::ExitResult;
@@ -51,8 +52,6 @@ pub fn check(local: &Local) -> Vec<Finding> {
     if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
-    findings.extend(check_container_options(local));
-    findings.extend(check_listed_units());
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
 }
 
@@ -72,15 +71,26 @@ fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
     Some((settings.mount.clone()?, wanted))
 }
 
-/// Hosts that an earlier release has prepared for containers lack `hard` and `restart`.
-fn check_container_options(local: &Local) -> Option<Finding> {
-    if !containers::are_chosen() {
-        return None;
-    }
+/// Whether the mounts of `keelfs setup` are prepared for containers.
+pub fn check_containers(local: &Local) -> Vec<Finding> {
     let of_node = local.settings_of_package().and_then(|_| of_node(local)).map(|(path, own)| (path, own.options));
     let of_client = fstab::lines_of_client().into_iter().map(|line| (line.target, line.options));
-    let mounts = of_node.into_iter().chain(of_client);
-    let mut lacking = mounts.map(|(path, options)| (path, containers::missing_outage_options(&options)));
+    let mounts: BTreeMap<PathBuf, String> = of_node.into_iter().chain(of_client).collect();
+    if containers::are_chosen() {
+        return check_container_options(mounts).into_iter().chain(check_listed_units()).collect();
+    }
+    let Some(hint) = containers::hint().filter(|_| !mounts.is_empty()) else { return Vec::new() };
+    let points: Vec<_> = mounts.into_keys().chain(fstab::lines().into_iter().map(|line| line.target)).collect();
+    let Some(user) = volumes::container_using(&points) else { return vec![CHECK.good(hint)] };
+    vec![CHECK.bad(
+        format!("{user} uses the mount, and may stay down after a boot: this machine is not prepared for containers"),
+        format!("run `{}`, which also turns on write-behind (docs/containers.md)", containers::PREPARING_COMMAND),
+    )]
+}
+
+/// Hosts that an earlier release has prepared for containers lack `hard` and `restart`.
+fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding> {
+    let mut lacking = mounts.into_iter().map(|(path, options)| (path, containers::missing_outage_options(&options)));
     let (path, missing) = lacking.find(|(_, missing)| !missing.is_empty())?;
     Some(CHECK.bad(
         format!(
@@ -88,7 +98,7 @@ fn check_container_options(local: &Local) -> Option<Finding> {
             shell_word(&path),
             missing.join(" and ")
         ),
-        "run `keelfs setup --containers && keelfs remount`, or choose the options soft and norestart",
+        format!("run `{}`, or choose the options soft and norestart", containers::PREPARING_COMMAND),
     ))
 }
 

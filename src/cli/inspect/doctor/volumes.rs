@@ -3,6 +3,7 @@
 
 use super::finding::{Check, Finding};
 use crate::fuse::proc;
+use crate::machine::host::engines::Engine;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::{Search, replaced_devices};
 use crate::machine::mount::probe::{self, Health};
@@ -82,6 +83,19 @@ fn on_deleted_volumes() -> Option<Finding> {
         format!("a volume that was deleted or replaced is still used by {}", list_of(users.into_iter())?),
         "restore the volume if it is missing. If this finding stays, restart each of them: they save nothing there",
     ))
+}
+
+/// A container with a volume in one of these mounts. A stopped container counts if it has a restart policy.
+pub fn container_using(points: &[PathBuf]) -> Option<String> {
+    let known = Engine::ALL.into_iter().filter_map(|engine| engine.containers().ok()?).flatten();
+    let mut wanted = known.filter(|container| container.runs() || container.has_restart_policy);
+    if let Some(user) = wanted.find(|container| points.iter().any(|point| container.has_source_in(point))) {
+        return Some(user.to_string());
+    }
+    // Only the kernel shows the source of a named volume, and the containers of other engines.
+    let mounts_of_machine = workloads::mounts_of(std::process::id());
+    let has_volume = |pid: &u32| workloads::mounts_of(*pid).iter().any(|mount| !mount.mirrors(&mounts_of_machine));
+    Workload::all().iter().filter_map(Workload::main_process).find(has_volume).and_then(name_of)
 }
 
 /// `None`: there are no such processes.

@@ -40,3 +40,16 @@ fn a_remount_restarts_the_users_of_the_mount_and_nothing_else() {
     }
     play("remount");
 }
+
+#[test]
+fn a_host_of_containers_is_advised_to_prepare_for_them() {
+    if lacks("python3") {
+        return;
+    }
+    play("doctor");
+}
+
+#[test]
+fn the_doctor_finds_a_hung_mount_and_a_hung_disk() {
+    play("hung");
+}

@@ -1,13 +1,17 @@
 # shellcheck shell=bash
-# A node for containers, and the state of the mocks in `bin`.
+# A machine with the package, and the state of the mocks in `bin`.
 export MOCKS=$PWD/mocks
 PATH=$PWD/order/bin:$PATH
 mkdir -p "$MOCKS"/{units,jobs,containers}
 touch "$MOCKS"/{orders,questions}
 
 dpkg -i "$MACHINES/keelfs.deb"
-keelfs setup --containers
-mkdir /srv/shared/app
+
+# set_up FLAG…
+set_up() {
+    keelfs setup "$@"
+    mkdir /srv/shared/app
+}
 
 # unit NAME STATE [PROPERTY…]
 unit() {

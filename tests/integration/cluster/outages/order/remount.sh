@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+set_up --containers
 mkdir /srv/www /srv/by-hand
 echo '/srv/shared/app /srv/www none bind,_netdev,nofail 0 0' >>/etc/fstab
 mount /srv/www

@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+set_up --containers
 # A VPN stops after the unit that ends the mounts and the node. That order stays if the VPN is also a listed service.
 echo tailscaled >>/etc/keelfs/containers
 keelfs systemd generate generated

@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+set_up --containers
 seen=(failed broken stopped once retired)
 for name in "${seen[@]}"; do
     container "$name" /srv/shared/app always
