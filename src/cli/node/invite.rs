@@ -10,6 +10,7 @@ use crate::machine::keys::authority::Authority;
 use crate::machine::keys::invite;
 use crate::machine::keys::registry::Registry;
 use crate::machine::keys::revoke::{Revocation, how_to_install, revoke};
+use crate::monitor::health::mount_options;
 use crate::net::gossip::GossipError;
 use crate::net::keys::{CERTIFICATE_TIME, Invited, Ledger};
 use crate::net::{NodeAddress, Role};
@@ -41,6 +42,9 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let remote = find::cluster(&args.remote)?;
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, limit.as_ref()).await?;
     invitation.witness = args.witness;
+    if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
+        invitation.options = mount_options::lacking("", &settings.options.join(",")).join(",");
+    }
     let invitation = invitation.encode();
     output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())
 }

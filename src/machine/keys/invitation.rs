@@ -33,6 +33,9 @@ pub struct Invitation {
     /// The inviting machine was set up with `--containers`.
     #[serde(default)]
     pub containers: bool,
+    /// The main mount options of the inviting machine, separated by commas. They are only reported.
+    #[serde(default)]
+    pub options: String,
     /// The new node is a witness.
     #[serde(default)]
     pub witness: bool,
@@ -49,7 +52,8 @@ impl Invitation {
                 files.insert(name.into(), text);
             }
         }
-        Ok(Invitation { cluster, nodes, containers: containers::are_chosen(), witness: false, files })
+        let containers = containers::are_chosen();
+        Ok(Invitation { cluster, nodes, containers, options: String::new(), witness: false, files })
     }
 
     /// The new machine must trust all authorities that the cluster trusts, not only the one that invites it.

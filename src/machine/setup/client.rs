@@ -38,10 +38,10 @@ pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
         .context(|| format!("cannot write {NODES}"))
 }
 
-/// Give this client's lines of fstab the options for containers. Returns whether a line lacked some.
-pub fn add_container_options() -> ExitResult<bool> {
+/// Give this client's lines of fstab the wanted options for containers. Returns whether a line lacked some.
+pub fn add_container_options(is_wanted: &dyn Fn(&str) -> bool) -> ExitResult<bool> {
     let Some(nodes) = fstab::nodes_of_client() else { return Ok(false) };
-    edit_fstab(&nodes, with_container_options)
+    edit_fstab(&nodes, |text| with_container_options(text, is_wanted))
 }
 
 /// Edit the lines that name one of these nodes, and keep all other bytes. Returns whether that has changed the file.
@@ -79,8 +79,9 @@ fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
 }
 
 /// `None`: the line lacks none.
-fn with_container_options(text: &str) -> Option<String> {
-    let missing = containers::missing_options(&FstabLine::parse(text)?.options);
+fn with_container_options(text: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<String> {
+    let mut missing = containers::missing_options(&FstabLine::parse(text)?.options);
+    missing.retain(|option| is_wanted(option));
     if missing.is_empty() {
         return None;
     }
@@ -138,10 +139,10 @@ mod tests {
         assert_eq!(renamed(" a,b:/w\\040w\t/a keelfs ro\n").unwrap(), " b:7700,c:7700:/w\\040w\t/a keelfs ro\n");
         assert_eq!(renamed("keelfs#b /a fuse ro").unwrap(), "keelfs#b:7700,c:7700 /a fuse ro");
         assert_eq!(renamed("c,b:7700:/ /a keelfs ro"), None);
-        let extended = with_container_options("a:/ /a  keelfs  write-behind,soft  0 0\n").unwrap();
+        let extended = with_container_options("a:/ /a  keelfs  write-behind,soft  0 0\n", &|_| true).unwrap();
         assert_eq!(extended, "a:/ /a  keelfs  write-behind,soft,snapshots=root,restart  0 0\n");
-        assert_eq!(with_container_options(&extended), None);
-        let without_options = with_container_options("a:/ /a keelfs\n").unwrap();
+        assert_eq!(with_container_options(&extended, &|_| true), None);
+        let without_options = with_container_options("a:/ /a keelfs\n", &|_| true).unwrap();
         assert_eq!(without_options, "a:/ /a keelfs write-behind,snapshots=root,hard,restart\n");
     }
 }

@@ -82,7 +82,8 @@ impl Machine {
         Ok(machine)
     }
 
-    /// A flag replaces only a default, and only before the first start. `--containers` can also come later.
+    /// A flag replaces only a default, and only before the first start. `--containers` and each of its options can also
+    /// come later.
     fn take_flags(&mut self, choices: &Choices, is_new: bool) -> ExitResult {
         if let Some(data) = absolute("--data", &choices.data)?
             && data != self.data
@@ -98,13 +99,12 @@ impl Machine {
             self.change("mount", mount.to_string_lossy().as_ref().into(), is_new && is_default)?;
             self.mount = Some(mount);
         }
-        if !choices.options.iter().all(|option| self.options.contains(option)) {
+        let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
+        if !choices.options.iter().all(|option| self.options.contains(option) || addable.contains(&option.as_str())) {
             self.change("options", choices.options.clone().into(), is_new && self.options.is_empty())?;
             self.options = choices.options.clone();
         }
-        if self.containers {
-            self.add_container_options();
-        }
+        self.add_container_options(choices);
         Ok(())
     }
 
@@ -118,8 +118,13 @@ impl Machine {
         Ok(())
     }
 
-    fn add_container_options(&mut self) {
-        let missing = containers::missing_options(&self.options.join(","));
+    pub fn is_asked_for(&self, container_option: &str, choices: &Choices) -> bool {
+        self.containers || choices.options.iter().any(|option| option == container_option)
+    }
+
+    fn add_container_options(&mut self, choices: &Choices) {
+        let mut missing = containers::missing_options(&self.options.join(","));
+        missing.retain(|option| self.is_asked_for(option, choices));
         if !missing.is_empty() {
             self.options.extend(missing.into_iter().map(String::from));
             self.changes.push(("options", self.options.clone().into()));

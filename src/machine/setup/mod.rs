@@ -13,15 +13,21 @@ mod progress;
 mod seat;
 mod start;
 
+use crate::fuse::table::mounted_at;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::host::fstab;
 use crate::machine::keys::invitation::Invitation;
 use crate::machine::mount::points::is_usable;
+use crate::monitor::health::{clients::clients, mount_options};
 use crate::net::NodeId;
 use crate::node::witness;
 use crate::raft::{FailureTolerance, TargetRole};
 use machine::{Choices, Machine};
 use std::time::{Duration, Instant};
+
+/// For a request on which only a hint depends.
+const HINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What this machine has become.
 pub struct SetupOutcome {
@@ -47,7 +53,7 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     let node = machine.node()?.map(|own| own.node);
     let has_new_options = match node {
         Some(_) => machine.has_new_options(),
-        None => machine.containers && client::add_container_options()?,
+        None => client::add_container_options(&|option| machine.is_asked_for(option, choices))?,
     };
     if has_new_options && machine.mount.as_deref().is_some_and(is_usable) {
         warn("the running mount keeps its options. To get the new ones, run `keelfs remount`");
@@ -66,16 +72,40 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
         }
     }
     let tolerance = started?;
+    if let Some(invitation) = invitation.filter(|_| tolerance.is_some())
+        && let Some(difference) = Box::pin(compare_options(machine, invitation)).await
+    {
+        warn(&difference);
+    }
     let is_running_node = node.is_some() && tolerance.is_some();
     let has_undo = if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
     let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
     Ok(SetupOutcome { node, is_witness, tolerance, has_undo })
 }
 
+/// `None`: the mount of this machine lacks no option that other machines have.
+async fn compare_options(machine: &Machine, invitation: &Invitation) -> Option<String> {
+    let remote = machine.remote(HINT_TIMEOUT).ok()?;
+    let activity = remote.client().activity(remote.deadline()).await.unwrap_or_default();
+    let mut others: Vec<_> = clients(&activity).into_iter().filter_map(|client| client.options).collect();
+    // The cluster knows a mount only once a program has used it, so a new cluster knows none.
+    others.push(invitation.options.clone());
+    let others = others.join(",");
+
+    let mut own = machine.options.clone();
+    own.extend(fstab::lines_of_client().into_iter().map(|line| line.options));
+    // A certificate can make the mount read-only.
+    own.extend(mounted_at(machine.mount.as_ref()?).map(|mount| mount.options));
+    let lacking = mount_options::lacking(&own.join(","), &others);
+    if lacking.is_empty() {
+        return None;
+    }
+    let command = mount_options::adding_command(&lacking, &others);
+    Some(format!("other machines mount with {}. To do the same here, run `{command}`", lacking.join(",")))
+}
+
 async fn has_schedule(machine: &Machine) -> ExitResult<bool> {
-    // Only a hint depends on the answer.
-    const ANSWER_TIME: Duration = Duration::from_secs(10);
-    let remote = machine.remote(ANSWER_TIME)?;
+    let remote = machine.remote(HINT_TIMEOUT)?;
     let schedules = remote.tree().await?.schedules().await?;
     Ok(!schedules.is_empty())
 }

@@ -16,6 +16,7 @@
 //! | `catching_up` | nodes that copy the data of the others |
 //! | `witnesses` | what witnesses keep for data nodes that are away |
 //! | `clients` | the mounts, their releases, and who changes what |
+//! | `mount_options` | options that only some machines have |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
@@ -29,6 +30,7 @@ mod clock_offset;
 mod clocks;
 mod incidents;
 mod losses;
+pub(crate) mod mount_options;
 mod nodes;
 mod problem;
 mod problems;

@@ -2,6 +2,7 @@
 
 use super::backups::BackupsReport;
 use super::clients::{self, ClientReport, PathReport};
+use super::mount_options;
 use super::problem::{Problem, State};
 use super::problems::{free_bytes, leaderless, may_fail, problems, summary};
 use super::readiness::Readiness;
@@ -204,6 +205,7 @@ fn overview(
 ) -> Overview {
     let mut problems = problems(&reports, roster);
     problems.extend(clients::old_mounts(&clients, &reports));
+    problems.extend(mount_options::differing(&clients));
     let state = State::of(&problems);
     let readiness = Readiness::of(&reports, roster);
     let leader = leader(&reports);

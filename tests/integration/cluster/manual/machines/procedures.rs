@@ -131,6 +131,14 @@ fn a_node_moves_to_a_larger_disk_or_stays_intact() {
     machines.run(1, "bash /srv/script").expect_success();
 }
 
+#[test]
+fn a_machine_gets_the_mount_options_of_the_others() {
+    let Some(machines) = Machines::start(4) else { return };
+    let script = [FUNCTIONS, include_str!("options.sh")].concat();
+    fs::write(machines.files(ADMIN).join("srv/script"), script).expect("a script");
+    machines.run(ADMIN, "bash /srv/script").expect_success();
+}
+
 fn commands_of(name: &str) -> Vec<Example> {
     examples(&page(name), "sh")
 }
