@@ -73,6 +73,7 @@ set_up_without_flag() {
 }
 
 add_flag() {
+    follow_doctor keel1 'worker.* uses the mount'
     follow_with_ssh 'Preparing the machines'
 }
 
@@ -184,6 +185,18 @@ restart_node() {
     if has_printed "$1" /data/ 1; then
         violation "the container on $1 has got an error"
     fi
+}
+
+# remount_node MACHINE: the node restarts once, before the containers stop. As process 1, `sleep` ignores its stop signal.
+remount_node() {
+    local stopped ready
+    on "$1" docker run --detach --name deaf --restart always --volume /srv/shared/app:/data app sleep infinity >>installation
+    prints 'container deaf .* took [0-9]+ s to stop' "$1" keelfs remount
+    stopped=$(on "$1" docker inspect --format '{{.State.FinishedAt}}' deaf)
+    ready=$(on "$1" systemctl show --value --property ActiveEnterTimestamp keelfs)
+    [ "$(date -d "$ready" +%s)" -lt "$(date -d "$stopped" +%s)" ] || violation "the containers on $1 have waited for the node"
+    on "$1" docker rm --force deaf >>installation
+    await_workers
 }
 
 # reboot_with_containers MACHINE…

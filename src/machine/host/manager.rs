@@ -68,6 +68,11 @@ pub fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
 
+/// The node mounts with the options that it has read at its start.
+pub fn begin_mount_of_node() -> ExitResult {
+    run("systemctl", &["kill", "--kill-who=main", "--signal=USR1", "--", NODE_UNIT]).map(drop)
+}
+
 pub fn is_shutting_down() -> ExitResult<bool> {
     Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
 }

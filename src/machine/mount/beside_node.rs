@@ -13,6 +13,7 @@ use super::points::{self, Found};
 use crate::fuse::table::{is_automounted, mounted_at};
 use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::host::mounts::is_remounting;
 use crate::machine::process::children::{Daemon, Detached, Service, last_lines};
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
 use crate::monitor::metrics::report_own_mount;
@@ -123,11 +124,11 @@ impl NodeMount {
         Daemon::find(&Service::Mount { path, cluster: self.cluster })
     }
 
-    /// Keep the directory mounted until `stop`, or until a user unmounts it. `started` is notified once the mount's
-    /// process runs or could not be started.
+    /// Keep the directory mounted until `stop`. After an unmount, only the SIGUSR1 of `keelfs remount` mounts it again.
+    /// `started` is notified once the mount's process runs or could not be started.
     pub async fn keep(self, started: Arc<Notify>, stop: CancellationToken) {
         let hangups = self.clone().forward_hangups();
-        stop.run_until_cancelled(async { tokio::join!(hangups, self.remount_until_unmounted(&started)) }).await;
+        stop.run_until_cancelled(async { tokio::join!(hangups, self.keep_mounted(&started)) }).await;
     }
 
     /// Send each SIGHUP on to the mount: it asks for new keys to be loaded, and the mount has keys too.
@@ -142,7 +143,9 @@ impl NodeMount {
         }
     }
 
-    async fn remount_until_unmounted(mut self, started: &Notify) {
+    async fn keep_mounted(mut self, started: &Notify) {
+        // The signal may arrive before this task has noticed the unmount.
+        let mut requests = signal(SignalKind::user_defined1());
         let last = Arc::new(Mutex::new(LastAttempt { path: self.path.clone(), error: None }));
         let reported = last.clone();
         report_own_mount(move || reported.lock().failure());
@@ -160,7 +163,9 @@ impl NodeMount {
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());
-                    return;
+                    let Ok(requests) = &mut requests else { return };
+                    requests.recv().await;
+                    continue;
                 }
                 Ok(()) => tracing::warn!("the process of the mount at {path} was killed: mounting again"),
                 Err(why) => {
@@ -228,7 +233,7 @@ impl NodeMount {
     /// An existing mount keeps its options. Log a warning if other ones are wanted now.
     fn warn_of_other_options(&self, server: &Daemon) {
         let (has, wanted) = (server.option("-o").unwrap_or_default(), self.options.join(","));
-        if has.as_os_str() != OsStr::new(&wanted) {
+        if has.as_os_str() != OsStr::new(&wanted) && !is_remounting() {
             let path = shell_word(&self.path);
             tracing::warn!(
                 "the mount at {path} keeps its options {has:?}; {wanted:?} are not applied. To change them, run \

@@ -3,6 +3,9 @@
 //! The command checks first, and changes nothing if a check fails. Then it stops the users of the mounts, unmounts,
 //! mounts, and starts the users again. Whatever it has stopped or unmounted, it tries to bring back after any failure.
 //!
+//! The node reads the options at its start, which takes long with many files. So if the old mount can use the other
+//! nodes meanwhile, the node restarts before any user stops.
+//!
 //! Deliberately absent: handing the FUSE device to a new process. The inodes, handles and locks of the kernel would have
 //! to mean the same in two releases. So nothing here talks to the running mount, which may be of any release.
 
@@ -43,32 +46,40 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
     fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| ExitError::failed("another `keelfs remount` runs: wait for its end"))?;
     let mounts = Mounts::wanted()?;
-    check(&mounts, local, force)
+    let is_node_spare = check(&mounts, local, force)
         .await
         .map_err(|why| ExitError::new(why.exit, format!("{why}. Nothing was changed")))?;
+
+    let restarts_node_first = is_node_spare && mounts.can_outlast_node()?;
+    if restarts_node_first {
+        show_step("restarting the node, while programs keep running");
+        mounts::restart_node()?;
+        // A job may have begun meanwhile.
+        users::check(&mounts)?;
+    }
 
     let mut interruption = Interruption::listen()?;
     let mut stopped = Stopped::new(show_step);
     let mut failures = Vec::new();
     match stopped.stop_users(&mounts, &mut || interruption.check()) {
-        Ok(()) => failures.extend(mounts.replace()),
+        Ok(()) => failures.extend(mounts.replace(restarts_node_first)),
         Err(why) => failures.push(why),
     }
     failures.extend(stopped.start_again());
     outcome(failures, &mounts, &stopped)
 }
 
-async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult {
+/// Returns whether this machine has a node that the majority does not need.
+async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult<bool> {
     mounts.check(local).await?;
     users::check(mounts)?;
-    if mounts.has_node() {
-        check_node_is_spare(force).await?;
-    }
+    let is_node_spare = if mounts.has_node() { check_node_is_spare(force).await? } else { false };
     // A mount may be unable to reach the majority that this process has reached.
-    mounts.sync()
+    mounts.sync()?;
+    Ok(is_node_spare)
 }
 
-async fn check_node_is_spare(force: bool) -> ExitResult {
+async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
     let own = DataDirectory::read_identity(&host::mounts::data_of_node())?.node;
     let deadline = Instant::now() + SPARE_TIMEOUT;
     loop {
@@ -76,13 +87,13 @@ async fn check_node_is_spare(force: bool) -> ExitResult {
         let readiness = remote.readiness(&remote.roster().await?).await;
         let is_voter = readiness.ready.contains(&own) || readiness.unready.contains_key(&own);
         if !is_voter || readiness.has_majority_without(|node| node == own) {
-            return Ok(());
+            return Ok(true);
         }
         let risk = format!("the majority needs node {own}, so its restart pauses all machines{}", readiness.faults());
         // One or two nodes never have a spare.
         if force || readiness.voters() <= 2 {
             warn(&risk);
-            return Ok(());
+            return Ok(false);
         }
         if Instant::now() >= deadline {
             return Err(ExitError::failed(format!("{risk}. To accept the pause, use --force")));

@@ -30,6 +30,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// A node that runs mounts much sooner, unless a hidden user keeps the process of the old mount alive.
+const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the settings and fstab ask for, whether it is mounted or not.
 pub struct Mounts {
@@ -129,8 +131,14 @@ impl Mounts {
         Ok(())
     }
 
+    /// The node becomes ready only with a working mount, and systemd stops the units that require the node.
+    pub fn can_outlast_node(&self) -> ExitResult<bool> {
+        let affected = units::running_with_dependents(vec![NODE_UNIT.into()])?;
+        Ok(affected.iter().all(|unit| unit.name == NODE_UNIT) && self.of_node.as_deref().is_some_and(points::is_usable))
+    }
+
     /// Returns the failures. After a failed unmount, what is unmounted already is mounted again.
-    pub fn replace(&self) -> Vec<ExitError> {
+    pub fn replace(&self, has_node_restarted: bool) -> Vec<ExitError> {
         if let Err(why) = self.sync() {
             return vec![why];
         }
@@ -140,7 +148,7 @@ impl Mounts {
         servers.retain(|server| entries.iter().any(|entry| server.mount_point().as_ref() == Some(&entry.path)));
         let mut failures = Vec::from_iter(self.unmount(&entries).err());
         wait_for_ends(&servers);
-        failures.extend(self.mount());
+        failures.extend(self.mount(has_node_restarted));
         failures.extend(binds.iter().filter(|bind| is_missing(&bind.target)).filter_map(|bind| bind.make().err()));
         failures
     }
@@ -173,11 +181,12 @@ impl Mounts {
         Ok(())
     }
 
-    fn mount(&self) -> Vec<ExitError> {
+    fn mount(&self, has_node_restarted: bool) -> Vec<ExitError> {
         let mut failures = Vec::new();
-        if self.of_node.as_deref().is_some_and(is_missing) {
+        if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
             // At once: if the old mount has ended with an error, the running node would mount with its old options.
-            failures.extend(units::order("restart", &[NODE_UNIT.into()], MOUNT_TIMEOUT).err());
+            let mounted = if has_node_restarted { mount_by_running_node(point) } else { restart_node() };
+            failures.extend(mounted.err());
         }
         if manager::has_systemd() {
             // systemd reads fstab, and notices the unmounts.
@@ -252,6 +261,22 @@ fn wait_for_ends(servers: &[Daemon]) {
             warn(&format!("process {} still serves a former mount, until its last user ends", server.pid));
         }
     }
+}
+
+pub fn restart_node() -> ExitResult {
+    units::order("restart", &[NODE_UNIT.into()], MOUNT_TIMEOUT)
+}
+
+fn mount_by_running_node(point: &Path) -> ExitResult {
+    let deadline = Instant::now() + RUNNING_NODE_TIMEOUT;
+    let asked = manager::begin_mount_of_node();
+    while !points::is_usable(point) {
+        if asked.is_err() || Instant::now() >= deadline {
+            return restart_node();
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(())
 }
 
 fn mount_line(line: &FstabLine) -> ExitResult {

@@ -13,12 +13,14 @@ use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::host::mount_users::{self, MountUser};
 use crate::machine::host::swarm;
 use crate::machine::host::units::{self, Unit};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long all services may take to stop, or to start. Each has its own limit too.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// While a slow container stops, Swarm may replace a fast one.
 const ROUNDS_MAX: usize = 3;
+/// By default, an engine waits twice as long for a container that ignores its signal.
+const SLOW_STOP: Duration = Duration::from_secs(5);
 const PROGRAMS_SHOWN: usize = 5;
 
 /// Fails if a mount has a user that this command cannot stop and start again.
@@ -176,7 +178,7 @@ impl<'a> Stopped<'a> {
         containers.iter().for_each(|container| self.tell("stopping", &container.name));
         self.containers.retain(|known| containers.iter().all(|container| container.id != known.id));
         self.containers.extend_from_slice(containers);
-        engines::in_parallel(containers, Container::stop).into_iter().collect()
+        engines::in_parallel(containers, stop_container).into_iter().collect()
     }
 
     /// Returns the failures. None of them keeps the others from starting.
@@ -205,6 +207,17 @@ impl<'a> Stopped<'a> {
     fn tell(&self, step: &str, name: &str) {
         (self.show_step)(&format!("{step} {name}"));
     }
+}
+
+/// All other users stay stopped until the slowest container has ended.
+fn stop_container(container: &Container) -> ExitResult {
+    let begun = Instant::now();
+    container.stop()?;
+    if begun.elapsed() >= SLOW_STOP {
+        let seconds = begun.elapsed().as_secs();
+        warn(&format!("{container} took {seconds} s to stop. If it ignores its stop signal, run it with --init"));
+    }
+    Ok(())
 }
 
 /// On a worker, Swarm cannot be asked. The new mount then reports a task that has not come back.

@@ -38,3 +38,7 @@ test -e keel3/etc/keelfs/containers
 ssh keel3 touch /srv/shared/file
 says 'keel1 lacks' ssh keel1 keelfs status
 no_match 'keel3 lacks' said
+
+# With three nodes, the node has restarted beside the old mount, and that same process has made the new mount.
+steps=$(grep -oE 'is mounted already|was unmounted|stays mounted|mounting /srv' keel3/lib/keelfs.log | paste -s -d ,)
+[[ $steps = *'is mounted already,was unmounted,mounting /srv' ]]

@@ -55,6 +55,7 @@ case $1 in
     # No unit is ordered after a mount, and no engine runs. Other properties are unknown.
     show) [ "${2#--property=Id,}" != "$2" ] ;;
     reload) eval "$(setting ExecReload)" ;;
+    kill) kill -s "${3#--signal=}" "$MAINPID" ;;
     try-restart)
         if is_running; then
             stop
