@@ -78,18 +78,18 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
     let for_mounts = local.clone();
     let for_containers = local.clone();
     // These checks do little but wait for a disk or a mount, so a timeout is a finding.
-    let of_storage: [LocalCheck; 4] = [
+    let of_storage: [LocalCheck; 5] = [
         with_data(Check::DiskSpace, machine::disk_space),
         with_data(Check::DiskSync, machine::disk_sync),
+        (Check::Backup, Box::new(move || machine::backup(is_node).into_iter().collect())),
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
     ];
-    let others: [LocalCheck; 7] = [
+    let others: [LocalCheck; 6] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::OpenFiles, machine::open_files),
         (Check::Mounts, Box::new(move || mounts::check_containers(&for_containers))),
         (Check::Mounts, Box::new(volumes::check)),
-        (Check::Backup, Box::new(move || machine::backup(is_node).into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];
