@@ -69,6 +69,8 @@ pub struct Leases {
     wanted: Notify,
     /// Clients cannot hear of an entry before the state that precedes it is known.
     waiting: Notify,
+    /// Nodes with a lease may not know how far they can apply.
+    announcing: Notify,
 }
 
 #[derive(Default)]
@@ -119,8 +121,13 @@ pub struct Local<T> {
 impl Leases {
     pub fn new(trust: Trust, published: Arc<Published>, last: Option<EntryId>) -> Leases {
         let state = Mutex::new(State { touches: Touches::after(last), ..State::default() });
-        let (wanted, waiting) = (Notify::new(), Notify::new());
-        Leases { trust, published, state, changed: watch::Sender::new(()), wanted, waiting }
+        let (changed, wanted, waiting, announcing) = Default::default();
+        Leases { trust, published, state, changed, wanted, waiting, announcing }
+    }
+
+    fn note_change(&self) {
+        // This fails early if nobody waits, as on most followers.
+        let _ = self.changed.send(());
     }
 
     // --- entries
@@ -158,7 +165,13 @@ impl Leases {
 
     /// Readers find a new state.
     pub fn apply(&self) {
-        self.state.lock().touches.apply(self.published.applied().0);
+        {
+            let mut state = self.state.lock();
+            state.touches.apply(self.published.applied().0);
+            if state.holders.nodes(Instant::now()).next().is_some() {
+                self.announcing.notify_one();
+            }
+        }
         self.examine();
     }
 
@@ -172,7 +185,7 @@ impl Leases {
                 self.waiting.notify_one();
             }
         }
-        self.changed.send_replace(());
+        self.note_change();
     }
 
     /// Compute the states that entries wait for ([`touches`]). A task of its own, because entries arrive in the task
@@ -254,7 +267,8 @@ impl Leases {
         let arrived = Instant::now();
         let leading = self.trust.leading().filter(|_| self.is_enabled());
         let answer = self.state.lock().lease((node, request.run), request, leading, arrived);
-        self.changed.send_replace(());
+        self.announcing.notify_one();
+        self.note_change();
         answer
     }
 
@@ -262,7 +276,7 @@ impl Leases {
     pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
             self.state.lock().holders.hear((node, report.run), report.heard);
-            self.changed.send_replace(());
+            self.note_change();
         }
     }
 
@@ -377,7 +391,7 @@ impl Leases {
             Some(dropped) => self.state.lock().clients.drop_through(client, dropped, arrived),
             None => self.state.lock().clients.remove(client),
         }
-        self.changed.send_replace(());
+        self.note_change();
         if dropped.is_none() {
             return none;
         }
@@ -418,7 +432,7 @@ impl Leases {
     /// ended.
     pub async fn end_clients(&self) {
         self.state.lock().is_stopping = true;
-        self.changed.send_replace(());
+        self.note_change();
         self.wait_until_end(|state| state.clients.end()).await;
     }
 }

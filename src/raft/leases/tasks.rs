@@ -5,6 +5,7 @@ use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Leases, NodeLease, State};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
 use crate::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
+use futures_util::FutureExt;
 use keelfs_base::timing::{CLOCK_RATE_MARGIN, LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_net::{NodeId, Purpose};
 use std::convert::Infallible;
@@ -18,9 +19,8 @@ impl Leases {
     /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
     pub async fn hold(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
         self.state.lock().run = run;
-        let mut changed = self.changed.subscribe();
         loop {
-            changed.mark_unchanged();
+            let mut changed = self.changed.subscribe();
             match self.to_report(own) {
                 Ok((leader, request)) => {
                     let sent = Instant::now();
@@ -32,6 +32,11 @@ impl Leases {
                     if !self.take(&request, answer, sent) && !request.ends {
                         sleep(RETRY_AFTER).await;
                     }
+                }
+                // Without a lease, there is nothing to report of an entry.
+                Err(wait) if !self.holds_lease() => {
+                    drop(changed);
+                    let _ = timeout(wait, self.wanted.notified()).await;
                 }
                 Err(wait) => {
                     let event = async {
@@ -46,12 +51,15 @@ impl Leases {
         }
     }
 
+    /// Whether another node has given this one a lease that has not ended.
+    pub(crate) fn holds_lease(&self) -> bool {
+        self.state.lock().lease.is_some_and(|lease| lease.until > Instant::now())
+    }
+
     /// As leader, tell the nodes with a lease how far they may apply. The others learn it with the next request.
     pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
-        let mut changed = self.changed.subscribe();
         loop {
-            // The sender lives as long as `self`.
-            let _ = changed.changed().await;
+            self.announcing.notified().await;
             if let Some((id, nodes)) = self.to_announce(own).filter(|(_, nodes)| !nodes.is_empty()) {
                 // The replies go first: their clients are waiting, and readers may not be.
                 tokio::task::yield_now().await;
@@ -113,7 +121,7 @@ impl Leases {
             state.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
         }
         drop(state);
-        self.changed.send_replace(());
+        self.note_change();
         is_given
     }
 
@@ -145,5 +153,6 @@ fn announce(peers: &Peers, node: NodeId, id: LogId) {
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
     let (Ok(message), Some(address)) = (messages::append_message(&request), peers.address_of(node)) else { return };
     let link = peers.link(node, address, Purpose::Control);
-    tokio::spawn(async move { link.call(message, Instant::now() + LEASE_TIME).await });
+    // Nobody needs the response. If the connection is not ready, the next request brings the same commit index.
+    drop(link.start(message, Instant::now() + LEASE_TIME).now_or_never());
 }

@@ -12,7 +12,6 @@ use crate::parts::Parts;
 use crate::peers::messages::INTRODUCE;
 use crate::storage::machine::Raft;
 use keelfs_net::{NetError, NodeId};
-use openraft::async_runtime::watch::WatchReceiver;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
@@ -21,33 +20,29 @@ use tokio::time::{sleep, sleep_until};
 pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     // Enough for an election, and for the voter leases of the others to end.
     let turn = timing.heartbeat / 2;
-    let (mut role, trust) = (raft.server_metrics(), &parts.leases.trust);
+    let trust = &parts.leases.trust;
     parts.admission.admitted().await;
+    // No message wakes this task. No pause is much longer than a voter lease, so a new leader is noticed in time.
     loop {
-        let vote = role.borrow_and_update().vote;
+        let vote = parts.reports.read(|report| report.vote);
         let is_followed = |leader: LeaderId| vote.committed && vote.leader_id == leader && leader.node_id != parts.own;
         let followed = || trust.heard().filter(|(leader, _)| is_followed(*leader));
         let last = followed();
-        let watch = async {
-            let Some((leader, heard)) = last else {
-                return sleep(timing.election_min).await;
-            };
-            let order = |node| (parts.published.root().is_witness(node), node);
-            let earlier = |node: &&NodeId| order(**node) < order(parts.own) && **node != leader.node_id;
-            let rank = parts.voters().all().iter().filter(earlier).count() as u32;
-            let due = heard + timing.election_max + turn / 4 + turn * rank;
-            sleep_until(due.into()).await;
-            if followed() == last {
-                if has_ended(&parts, leader.node_id, heard, timing).await && followed() == last {
-                    // Fails only if Raft has stopped.
-                    let _ = raft.trigger().elect(true).await;
-                }
-                sleep(timing.election_max).await;
-            }
+        let Some((leader, heard)) = last else {
+            sleep(timing.election_min).await;
+            continue;
         };
-        tokio::select! {
-            () = watch => {}
-            Ok(()) = role.changed() => {}
+        let order = |node| (parts.published.root().is_witness(node), node);
+        let earlier = |node: &&NodeId| order(**node) < order(parts.own) && **node != leader.node_id;
+        let rank = parts.voters().all().iter().filter(earlier).count() as u32;
+        let due = heard + timing.election_max + turn / 4 + turn * rank;
+        sleep_until(due.into()).await;
+        if followed() == last {
+            if has_ended(&parts, leader.node_id, heard, timing).await && followed() == last {
+                // Fails only if Raft has stopped.
+                let _ = raft.trigger().elect(true).await;
+            }
+            sleep(timing.election_max).await;
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::peers::links::call;
 use crate::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
 use crate::storage::snapshot::{self, SnapshotData};
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, TryFutureExt};
 use keelfs_net::{Link, NetError, NodeId, Purpose};
 use keelfs_protocol::Member;
 use openraft::OptionalSend;
@@ -193,11 +193,10 @@ impl RaftNetworkV2<Types> for Connection {
                     let bytes_before = in_flight.fetch_add(bytes, Ordering::Relaxed);
                     let transfer = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
                     let response = connection.append(&link, request, time + transfer).await?;
-                    Ok(async move {
-                        let response = response.await?;
+                    // The pipeline moves this future a dozen times.
+                    Ok(Box::pin(response.inspect_ok(move |_| {
                         in_flight.fetch_sub(bytes, Ordering::Relaxed);
-                        Ok(response)
-                    })
+                    })))
                 }
             }))
         })

@@ -83,7 +83,11 @@ where
     // `then` starts them one by one, so they are sent in order.
     let started = paced(input, appended, unanswered.subscribe()).then(move |request| {
         let bytes = bytes_of(&request);
-        sent.send_modify(|all| *all = Unanswered { requests: all.requests + 1, bytes: all.bytes + bytes });
+        sent.send_if_modified(|all| {
+            *all = Unanswered { requests: all.requests + 1, bytes: all.bytes + bytes };
+            // Nobody waits for more requests.
+            false
+        });
         send(request).map(move |started| (started, bytes))
     });
     let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(REQUESTS_MAX);
