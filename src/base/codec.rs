@@ -18,6 +18,8 @@ pub enum CodecError {
 
 /// Largest encoded value, in bytes. Callers must split larger data.
 const VALUE_BYTES_MAX: usize = 8 << 20;
+/// Most commands and messages are smaller, so their buffer need not grow.
+const USUAL_BYTES: usize = 128;
 
 fn config() -> bincode::config::Configuration<
     bincode::config::LittleEndian,
@@ -29,7 +31,8 @@ fn config() -> bincode::config::Configuration<
 
 /// Encode one value.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, CodecError> {
-    let bytes = bincode::serde::encode_to_vec(value, config())
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bincode::serde::encode_into_std_write(value, &mut bytes, config())
         .map_err(|e| CodecError::Undecodable { what, why: e.to_string() })?;
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(CodecError::TooLarge { what, length: bytes.len(), limit: VALUE_BYTES_MAX });

@@ -9,9 +9,11 @@
 
 use super::message::Message;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::poll_immediate;
 use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use keelfs_base::timing::UNACKNOWLEDGED_MAX;
 use std::io::{Error, ErrorKind, Result};
+use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -76,8 +78,14 @@ pub(super) struct Prelude {
 impl Frame {
     /// Prelude and header in one buffer. The body follows on the wire without being copied.
     pub(super) fn head(&self) -> BytesMut {
+        let mut head = BytesMut::new();
+        self.append_head(&mut head);
+        head
+    }
+
+    fn append_head(&self, head: &mut BytesMut) {
         let Message { kind, header, body } = &self.message;
-        let mut head = BytesMut::with_capacity(PRELUDE_BYTES + header.len());
+        let start = head.len();
         head.put_slice(&MAGIC);
         head.put_u8(PROTOCOL);
         head.put_u8(*kind);
@@ -85,10 +93,9 @@ impl Frame {
         head.put_u64_le(self.call);
         head.put_u32_le(header.len() as u32);
         head.put_u32_le(body.len() as u32);
-        head.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(&head[..CHECKED_BYTES]), header));
+        head.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(&head[start..]), header));
         head.put_u32_le(crc32c::crc32c(body));
         head.put_slice(header);
-        head
     }
 }
 
@@ -232,7 +239,9 @@ pub(super) async fn write_frames(
     while frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await > 0 {
         for Outgoing { frame, permits } in batch.drain(..) {
             held.extend(permits);
-            copied.extend_from_slice(&frame.head());
+            let Message { header, body, .. } = &frame.message;
+            copied.reserve(PRELUDE_BYTES + header.len() + body.len().min(COPIED_BYTES_MAX));
+            frame.append_head(&mut copied);
             if frame.message.body.len() <= COPIED_BYTES_MAX {
                 copied.extend_from_slice(&frame.message.body);
             } else {
@@ -256,6 +265,11 @@ pub(super) async fn write_frames(
 
 /// Transfer this many bytes, at least at the minimum rate.
 async fn within_deadline<T>(bytes: usize, transfer: impl Future<Output = Result<T>>) -> Result<T> {
+    // Most transfers end at once, and need no timer.
+    let mut transfer = pin!(transfer);
+    if let Some(result) = poll_immediate(&mut transfer).await {
+        return result;
+    }
     let time = FRAME_TIME + Duration::from_secs((bytes / RATE_MIN) as u64);
     tokio::time::timeout(time, transfer).await.map_err(|_| Error::new(ErrorKind::TimedOut, "a frame took too long"))?
 }

@@ -222,19 +222,16 @@ impl<H: Handler> Server<H> {
         responses: Responses,
         disconnected: CancellationToken,
     ) -> Result<()> {
-        let (idle_max, buffer_bytes) = match caller.node {
-            Some(_) => (Duration::MAX, PEER_BUFFER_BYTES),
-            None => (CLIENT_IDLE, CLIENT_BUFFER_BYTES),
-        };
+        let buffer_bytes = if caller.node.is_some() { PEER_BUFFER_BYTES } else { CLIENT_BUFFER_BYTES };
         let mut read = BufReader::with_capacity(buffer_bytes, read);
         let calls = Arc::new(Semaphore::new(CALLS_MAX));
         loop {
-            let next = timeout(idle_max, frame::read_prelude(&mut read));
             let prelude = tokio::select! {
-                prelude = next => prelude,
-                () = self.slot_is_needed(&calls), if caller.node.is_none() => return Ok(()),
+                biased;
+                prelude = frame::read_prelude(&mut read) => prelude?,
+                () = self.is_idle(&calls), if caller.node.is_none() => None,
             };
-            let Some(prelude) = prelude.unwrap_or(Ok(None))? else { return Ok(()) };
+            let Some(prelude) = prelude else { return Ok(()) };
             let call_permit = permits(calls.clone(), 1).await?;
             let (frame, bytes_permit) = self.read_request(&mut read, prelude, caller, &request_bytes).await?;
             if frame.message.kind == KIND_REJECTED && caller.node.is_some() {
@@ -292,15 +289,11 @@ impl<H: Handler> Server<H> {
         Ok((frame, permits(request_bytes.clone(), bytes).await?))
     }
 
-    /// Returns when another client needs the place of this one, which has been idle for [`CLIENT_IDLE_CROWDED`].
-    async fn slot_is_needed(&self, calls: &Semaphore) {
+    /// Returns after [`CLIENT_IDLE`], or after [`CLIENT_IDLE_CROWDED`] when another client needs the place of this one.
+    async fn is_idle(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
-        loop {
-            self.crowded.notified().await;
-            if calls.available_permits() == CALLS_MAX {
-                return;
-            }
-        }
+        let end = Instant::now() + CLIENT_IDLE - CLIENT_IDLE_CROWDED;
+        while timeout_at(end, self.crowded.notified()).await.is_ok() && calls.available_permits() < CALLS_MAX {}
     }
 }
 
