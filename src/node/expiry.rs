@@ -140,10 +140,10 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
 /// Wait for the next check, or until a delegation that expiries have recalled has ended: its holder will soon borrow
 /// again.
 async fn pause(replica: &Replica, recalled: &mut BTreeSet<LogIndex>) {
-    let mut applied = replica.applied();
     let has_ended = |delegation: &LogIndex| replica.state().is_recalled(*delegation).is_none();
     let is_waiting = !recalled.is_empty();
     let one_ended = async {
+        let mut applied = replica.applied();
         while recalled.extract_if(.., has_ended).count() == 0 {
             applied.changed().await.ok()?;
         }

@@ -60,6 +60,11 @@ impl Published {
         self.applied.subscribe()
     }
 
+    /// Whether anybody waits for a newer state.
+    pub fn is_awaited(&self) -> bool {
+        self.applied.receiver_count() > 0
+    }
+
     /// Publish a state. `hashes` contains the hash after each entry of its batch, in order.
     pub fn publish(&self, state: &State, hashes: &[(LogIndex, u128)]) {
         {

@@ -4,7 +4,7 @@ use super::Replica;
 use crate::base::blocking::blocking;
 use crate::base::errors::{STOPPING, unless_stopped};
 use crate::base::syncs::HUNG_TIME;
-use crate::base::types::{Vote, entry_id, log_id};
+use crate::base::types::{AppendRequest, Vote, entry_id, log_id};
 use crate::members::admission::NOT_ADMITTED;
 use crate::members::disks::RECORD_BYTES;
 use crate::parts::Parts;
@@ -24,6 +24,8 @@ use tokio::time::timeout;
 const HASH_WAIT: Duration = Duration::from_secs(2);
 /// The response to an announcement waits for the disk. Many of them would fill the connection of the heartbeats.
 const HEARTBEAT_WAIT: Duration = Duration::from_millis(400);
+/// A follower without readers applies so many entries at once, while entries keep coming.
+const APPLY_BATCH_ENTRIES: u64 = 16;
 
 /// Why a vote is refused by a node that may be bound by a leader's promises.
 const SILENT: &str = "this node does not vote yet: another leader may be trusted";
@@ -124,11 +126,21 @@ impl Replica {
         })
     }
 
+    /// Applying and publishing one entry costs much more than its share of a batch. So a follower whose state nobody
+    /// needs ignores most commit indexes. That is safe if the request has an uncommitted entry: the leader then sends
+    /// another commit index, also if no entry follows.
+    fn may_apply_later(&self, request: &AppendRequest) -> bool {
+        let Parts { published, leases, .. } = &*self.parts;
+        let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
+        let is_batch_due = commit.index >= published.applied().0 + APPLY_BATCH_ENTRIES;
+        commit.index < last.log_id.index && !is_batch_due && !published.is_awaited() && !leases.holds_lease()
+    }
+
     /// Pass entries or a heartbeat to openraft. Only the order of entries matters.
     fn append(&self, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
         let (raft, disks) = (self.raft.clone(), self.parts.disks.clone());
         self.parts.peers.heard_leader();
-        let request = match messages::append_request(message) {
+        let mut request = match messages::append_request(message) {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),
         };
@@ -149,6 +161,9 @@ impl Replica {
                 Ok(appended(result.into(), disks.report()))
             }
             .boxed();
+        }
+        if self.may_apply_later(&request) {
+            request.leader_commit = None;
         }
         let result = self.lane.submit(raft, request);
         async move {

@@ -144,8 +144,8 @@ impl Housekeeping {
     /// The check runs on this thread and opens no file, because frequent calls in the pool of blocking threads would keep
     /// idle threads alive.
     async fn keep_reserve(&self) {
-        let mut applied = self.parts.published.watch();
         loop {
+            let seen = self.parts.published.applied();
             if self.parts.log.is_reserve_incomplete() {
                 let log = self.parts.log.clone();
                 if let Err(e) = blocking(move || log.replenish().map_err(io_error)).await {
@@ -153,8 +153,9 @@ impl Housekeeping {
                 }
             }
             tokio::time::sleep(RESERVE_INTERVAL).await;
+            let mut applied = self.parts.published.watch();
             tokio::select! {
-                _ = applied.changed() => {}
+                _ = applied.wait_for(|applied| *applied > seen) => {}
                 () = until_next(INTERVAL) => {}
             }
         }
