@@ -96,7 +96,8 @@ fill_disk() {
 
 damage_a_file() {
     local segment offset
-    IFS=: read -r segment offset _ < <(grep -Hbax precious /run/keel3/disk/var/lib/keelfs/log/*.seg | sed -n 1000p)
+    # Defragmentation may have replaced an earlier copy.
+    IFS=: read -r segment offset _ < <(grep -Hbax precious /run/keel3/disk/var/lib/keelfs/log/*.seg | tail -n 1)
     echo X | dd of="$segment" bs=1 seek="$offset" conv=notrunc status=none
     # This stands for the daily scrub.
     prints precious keel3 keelfs check --data
