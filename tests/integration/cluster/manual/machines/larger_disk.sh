@@ -19,19 +19,19 @@ echo 'tmpfs /srv/large tmpfs defaults 0 0' >>/etc/fstab
 refused 'No space left' move
 systemctl start keelfs
 refused 'File exists' move
-rm -r /srv/large/keelfs
+rm -r /srv/large/keelfs-data
 
 mount -o remount,size=1G /srv/large
 says 'the node has moved' move
-is "$(stat -c %a /var/lib/keelfs)" stat -c %a /srv/large/keelfs
+is "$(stat -c %a /var/lib/keelfs)" stat -c %a /srv/large/keelfs-data
 exits_with 78 keelfs serve --data /var/lib/keelfs
 
 # A stale directory must not replace the one of the settings.
 touch /var/lib/keelfs/identity.toml
-refused 'data = "/srv/large/keelfs"' move
+refused 'data = "/srv/large/keelfs-data"' move
 no_match 'File exists' said
 rm -r /var/lib/keelfs
 keelfs cat /precious | cmp - precious
 touch /srv/shared/new
 
-says '/srv/large/keelfs is kept' dpkg --purge keelfs
+says '/srv/large/keelfs-data is kept' dpkg --purge keelfs
