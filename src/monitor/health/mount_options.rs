@@ -51,6 +51,10 @@ pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
         }
     }
     let what = format!("the mount options differ: {}", differences.join(", and "));
-    let advice = format!("unless that is intended, run {}", commands.join(", and "));
+    // On any other machine, that command would create a second cluster.
+    let advice = format!(
+        "unless that is intended, add them to the mount. Only where `keelfs setup` has made the mount, run {}",
+        commands.join(", and ")
+    );
     (!differences.is_empty()).then(|| Problem::notice("mount-options", what, advice))
 }
