@@ -129,7 +129,7 @@ impl Replica {
     /// Applying and publishing one entry costs much more than its share of a batch. So a follower whose state nobody
     /// needs ignores most commit indexes. That is safe if the request has an uncommitted entry: the leader then sends
     /// another commit index, also if no entry follows.
-    fn may_apply_later(&self, request: &AppendRequest) -> bool {
+    pub(crate) fn may_apply_later(&self, request: &AppendRequest) -> bool {
         let Parts { published, leases, .. } = &*self.parts;
         let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
         let is_batch_due = commit.index >= published.applied().0 + APPLY_BATCH_ENTRIES;

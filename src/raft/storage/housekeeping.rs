@@ -45,7 +45,7 @@ const PAUSE_BYTES: u64 = 1 << 20;
 const PAUSE_TIME: Duration = Duration::from_secs(10);
 /// Then a snapshot is due after so many bytes.
 const PAUSE_SNAPSHOT_AFTER_BYTES: u64 = 16 << 20;
-/// How often the reserve is checked while entries are applied. An idle node checks it every [`INTERVAL`].
+/// How often the reserve is checked while entries arrive. An idle node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Space is reclaimed at least so often while entries are applied.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(120);
@@ -144,20 +144,19 @@ impl Housekeeping {
     /// The check runs on this thread and opens no file, because frequent calls in the pool of blocking threads would keep
     /// idle threads alive.
     async fn keep_reserve(&self) {
+        let mut appended = self.parts.appended.subscribe();
         loop {
-            let seen = self.parts.published.applied();
             if self.parts.log.is_reserve_incomplete() {
                 let log = self.parts.log.clone();
                 if let Err(e) = blocking(move || log.replenish().map_err(io_error)).await {
                     tracing::error!("cannot fill the reserve of disk space: {e}");
                 }
             }
-            tokio::time::sleep(RESERVE_INTERVAL).await;
-            let mut applied = self.parts.published.watch();
             tokio::select! {
-                _ = applied.wait_for(|applied| *applied > seen) => {}
+                _ = appended.changed() => {}
                 () = until_next(INTERVAL) => {}
             }
+            tokio::time::sleep(RESERVE_INTERVAL).await;
         }
     }
 

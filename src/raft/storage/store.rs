@@ -251,11 +251,7 @@ impl RaftLogStorage<Types> for Store {
         let last = entries.last().map(|entry| entry.log_id.index);
         let mut tail = self.tail.lock();
         entries.into_iter().for_each(|entry| tail.push(entry));
-        self.parts.appended.send_if_modified(|appended| {
-            *appended = last.unwrap_or(*appended);
-            // Only a leader has receivers.
-            self.parts.appended.receiver_count() > 0
-        });
+        last.map(|last| self.parts.appended.send_replace(last));
         Ok(())
     }
 

@@ -1,6 +1,25 @@
 //! Replication, restarts, transfers of snapshots, and votes.
 
 use super::*;
+use crate::base::types::{AppendRequest, Entry, LogId};
+use openraft::entry::RaftEntry;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_index_is_ignored_only_if_another_follows_and_nobody_waits() {
+    let cluster = Cluster::start(1).await;
+    let replica = cluster.leader().await;
+    let vote = Vote::new_committed(1, 1);
+    let is_ignored = |commit, last: Option<u64>| {
+        let id = |index| LogId::new(vote.leader_id, index);
+        let entries = last.map(id).map(Entry::new_blank).into_iter().collect();
+        replica.may_apply_later(&AppendRequest { vote, prev_log_id: None, entries, leader_commit: Some(id(commit)) })
+    };
+    assert!(is_ignored(10, Some(11)));
+    assert!(!is_ignored(10, None) && !is_ignored(10, Some(10)), "no further commit index would come");
+    assert!(!is_ignored(100, Some(101)), "a batch is complete");
+    let _waiter = replica.applied();
+    assert!(!is_ignored(10, Some(11)));
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_missed_purged_entries_gets_a_snapshot() {
