@@ -22,12 +22,17 @@ mod tests;
 pub use requests::Begin;
 
 use indexes::Indexes;
-use keelfs_fs::{Ino, LockOwner, Locks, SessionId};
+use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, SessionId};
 use parking_lot::Mutex;
 use ranges::GrantedRanges;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
+
+/// With more polled locks than this, some refused tries become log entries again.
+const REFUSED_MAX: usize = 10_000;
+
+type WantedLock = (Ino, LockRange, LockMode);
 
 #[derive(Default)]
 pub struct LockTable {
@@ -37,6 +42,8 @@ pub struct LockTable {
     indexes: Indexes,
     /// The locks of programs on claimed files, and the session of those claims.
     claimed: Mutex<(SessionId, Locks)>,
+    /// The locks whose last try was refused.
+    refused: Mutex<BTreeSet<WantedLock>>,
 }
 
 #[derive(Default)]
@@ -74,6 +81,22 @@ struct LockEntry {
 impl LockTable {
     pub fn indexes(&self) -> &Indexes {
         &self.indexes
+    }
+
+    pub(crate) fn was_refused(&self, lock: WantedLock) -> bool {
+        self.refused.lock().contains(&lock)
+    }
+
+    pub(crate) fn note_try(&self, lock: WantedLock, is_refused: bool) {
+        let mut refused = self.refused.lock();
+        if refused.len() >= REFUSED_MAX {
+            refused.clear();
+        }
+        if is_refused {
+            refused.insert(lock);
+        } else {
+            refused.remove(&lock);
+        }
     }
 
     /// The session in which locks were taken through this handle.

@@ -28,7 +28,8 @@ use bytes::Bytes;
 use fuser::Errno;
 use futures_util::future::BoxFuture;
 use keelfs_fs::{
-    Command, Credentials, Harm, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, Refusal, Reply, SessionId,
+    Answer, Command, Credentials, Harm, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, Query, Refusal,
+    Reply, SessionId,
 };
 use keelfs_proxy::Failure;
 use keelfs_proxy::ask;
@@ -360,8 +361,7 @@ impl Attempt {
                 shared.proxy.confirm_session(requester.session, deadline).await?;
                 return shared.under_claim(requester.session, &request.command());
             }
-            let command = request.command();
-            shared.proxy.submit_within(requester.session, credentials, command, Bytes::new(), deadline).await
+            shared.submit_lock(requester.session, credentials, request.command(), deadline).await
         });
         Attempt { mounted, request, requester, task: Some(task), ended: false }
     }
@@ -429,6 +429,33 @@ impl Mounted {
         })
     }
 
+    /// A refused command is a log entry too, and a standby may try a lock for ever. So after a refusal, the next try
+    /// begins with a query. Like the command, that query is linearizable, and recalls the courtesy of a silent holder.
+    async fn submit_lock(
+        &self,
+        session: SessionId,
+        credentials: Credentials,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Reply, Failure> {
+        let submit = |command| self.proxy.submit_within(session, credentials, command, Bytes::new(), deadline);
+        let Command::Lock { ino, owner, range, mode, wait: false, .. } = command else {
+            return submit(command).await;
+        };
+        if self.locks.was_refused((ino, range, mode)) {
+            match self.proxy.query(Query::TestLock { ino, session, owner, range, mode }, deadline).await {
+                Ok(Answer::Lock(Some(_))) => return Err(Refusal::LockConflict.into()),
+                Ok(_) | Err(Failure::Refused(_)) => {}
+                Err(failure @ (Failure::Borrowed | Failure::Backlog)) => return Err(failure),
+                // No command was sent, so the lock must not count as perhaps held.
+                Err(_) => return Err(Failure::NoMajority),
+            }
+        }
+        let reply = submit(command).await;
+        self.locks.note_try((ino, range, mode), matches!(reply, Err(Failure::Refused(Refusal::LockConflict))));
+        reply
+    }
+
     /// Claim an inode for a counted request, so that programs of other mounts cannot lock it. Refused while they hold
     /// locks on it.
     async fn claim(&self, ino: Ino, session: SessionId, deadline: Instant) -> Result<(), Failure> {
@@ -436,7 +463,7 @@ impl Mounted {
             return Ok(());
         }
         let claim = Command::Lock { ino, owner: CLAIMANT, range: CLAIMED, mode: CLAIM_MODE, pid: 0, wait: false };
-        let claimed = self.proxy.submit_within(session, Credentials::default(), claim, Bytes::new(), deadline).await;
+        let claimed = self.submit_lock(session, Credentials::default(), claim, deadline).await;
         match claimed {
             Ok(_) => self.locks.set_claimed(ino, Some(session)),
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => {}
