@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 
 /// The old and the new content are in this process's memory.
 pub const CONTENT_BYTES_MAX: usize = 1 << 30;
+/// The old file is compared again after so much content.
+const PART_BYTES: usize = 4 << 20;
 /// As in Linux.
 const LINKS_MAX: usize = 40;
 
@@ -50,7 +52,7 @@ impl Draft {
         let links =
             std::iter::successors(Some(path.to_owned()), |link| Some(link.with_file_name(link.read_link().ok()?)));
         let target = links.take(LINKS_MAX + 1).last().unwrap_or_default();
-        let file = write_beside(&target, old, content)?;
+        let file = write_beside(&target, old, version, content)?;
         // This also sends the queue of write-behind. The rename fails if the old file changes in any way after that.
         set(&file, "keelfs.replace-if", &version.to_string())?;
         let info = info_of(old)?;
@@ -116,7 +118,8 @@ fn info_of(file: &File) -> io::Result<Info> {
 }
 
 /// The result is open only for reading, because nobody could run the new file while it is open for writing.
-fn write_beside(target: &Path, old: &File, content: &[u8]) -> io::Result<File> {
+fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::Result<File> {
+    check_unchanged(old, version)?;
     let directory = rustix::fs::open(directory_of(target), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into();
     if mount_id(&directory) != mount_id(old) {
         return Err(must_stay("it is a mount point"));
@@ -127,11 +130,19 @@ fn write_beside(target: &Path, old: &File, content: &[u8]) -> io::Result<File> {
         Err(Errno::ACCESS) => return Err(must_stay("you may not create a file in its directory")),
         opened => File::from(opened?),
     };
-    file.write_all(content)?;
+    for part in content.chunks(PART_BYTES) {
+        check_unchanged(old, version)?;
+        file.write_all(part)?;
+    }
     File::open(link_to(&file)).map_err(|why| match why.kind() {
         ErrorKind::NotFound => must_stay("a rename needs /proc"),
         _ => why,
     })
+}
+
+/// Each step of a draft is stored on all nodes, so a try that is lost ends early. A replaced file keeps its version.
+fn check_unchanged(old: &File, version: u64) -> io::Result<()> {
+    if super::version(old)? == version && old.metadata()?.nlink() > 0 { Ok(()) } else { Err(Errno::BUSY.into()) }
 }
 
 /// The owner comes first, because its change removes capabilities and the set-user-ID bit.

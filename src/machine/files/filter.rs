@@ -52,14 +52,19 @@ fn bytes_written() -> u64 {
 
 /// Read to the end, unless there are more than `bytes_max` bytes.
 pub fn read_content(source: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
-    let limit = bytes_max as u64;
     let mut content = Vec::new();
-    if source.take(limit + 1).read_to_end(&mut content)? as u64 > limit {
-        let remedy = if bytes_max == STAGED_CONTENT_BYTES_MAX { "--rename" } else { "the attribute replace-if" };
-        let why = format!("its content is limited to {}; for a larger file, use {remedy}", size(limit));
-        return Err(io::Error::other(why));
-    }
+    source.take(bytes_max as u64 + 1).read_to_end(&mut content)?;
+    check_size(content.len() as u64, bytes_max)?;
     Ok(content)
+}
+
+pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
+    if bytes <= bytes_max as u64 {
+        return Ok(());
+    }
+    let remedy = if bytes_max == STAGED_CONTENT_BYTES_MAX { "--rename" } else { "the attribute replace-if" };
+    let limit = size(bytes_max as u64);
+    Err(io::Error::other(format!("its content is limited to {limit}; for a larger file, use {remedy}")))
 }
 
 /// The input is a file in memory. A pipe would need a second thread, and a command that reads all of it.

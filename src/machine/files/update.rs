@@ -27,6 +27,8 @@ use std::time::{Duration, Instant};
 /// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
 const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// An update by rename pauses so many times as long.
+const DRAFT_PAUSE_FACTOR: u32 = 8;
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
 const EDIT_ADVICE: &str =
@@ -78,6 +80,7 @@ impl Update {
         let began = Instant::now();
         let elapsed = |unread: &Unread| began.elapsed().saturating_sub(unread.waited);
         let mut tries = 0_u32;
+        let mut pause_step = Duration::ZERO;
         loop {
             let try_began = elapsed(&unread);
             tries = tries.saturating_add(1);
@@ -102,7 +105,9 @@ impl Update {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
             let try_time = elapsed(&unread).saturating_sub(try_began);
-            std::thread::sleep(random_pause(try_time, tries).min(left));
+            // Drafts that collide are stored in vain, and a try that was lost early does not show how long one takes.
+            pause_step = if self.renames { pause_step.max(DRAFT_PAUSE_FACTOR * try_time) } else { try_time };
+            std::thread::sleep(random_pause(pause_step, tries).min(left));
         }
     }
 
@@ -123,6 +128,7 @@ impl Update {
             }
             _ => {}
         }
+        filter::check_size(file.metadata()?.len(), self.bytes_max())?;
         let old = filter::read_content(&file, self.bytes_max())?;
         // The command must not fail on parts of two versions.
         if version(&file)? != expected {
