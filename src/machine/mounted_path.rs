@@ -9,6 +9,7 @@ use crate::fuse::table::MountInfo;
 use crate::limits::XATTR_VALUE_BYTES_MAX;
 use crate::machine::process::within;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags, fgetxattr, getxattr, statx};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -21,6 +22,8 @@ use std::time::Duration;
 pub const HINT_TIME: Duration = Duration::from_secs(10);
 /// A mount tells its origin without the cluster, unless its process is stopped or has not connected yet.
 const ORIGIN_TIME: Duration = Duration::from_secs(2);
+/// A hint tries so many mounts, because each try reads the table of mounts.
+const CANDIDATES_MAX: usize = 4;
 
 #[derive(Clone)]
 pub struct Mount {
@@ -124,7 +127,12 @@ pub fn local_target(local: &Path) -> Option<Statx> {
 /// The reverse of [`MountedPath`]: where a mount of this machine has a path of the tree. `None` also if several
 /// clusters may be mounted.
 pub fn local_path(path: &TreePath) -> Option<PathBuf> {
-    let with_origin = |entry: MountInfo| Some(Mount { origin: Some(origin_at(entry.path.clone())?), entry });
+    // Bind mounts share the origin of their device.
+    let mut origins = BTreeMap::new();
+    let with_origin = |entry: MountInfo| {
+        let origin = origins.entry(entry.device).or_insert_with(|| origin_at(entry.path.clone())).clone();
+        origin.is_some().then_some(Mount { origin, entry })
+    };
     let mounts: Vec<_> = our_mounts().map(with_origin).collect::<Option<_>>()?;
     let cluster = |mount: &Mount| mount.origin.as_ref().map(|origin| origin.cluster);
     if mounts.iter().any(|mount| cluster(mount) != cluster(&mounts[0])) {
@@ -132,7 +140,8 @@ pub fn local_path(path: &TreePath) -> Option<PathBuf> {
     }
     let through = |mount: &Mount| Some(mount.entry.path.join(path.as_ref().strip_prefix(mount.top()?).ok()?));
     let leads_there = |found: MountedPath| found.rest.iter().count() <= 1 && found.whole().as_ref() == Some(path);
-    mounts.iter().filter_map(through).find(|local| MountedPath::if_known(local).is_some_and(leads_there))
+    let mut candidates = mounts.iter().filter_map(through).take(CANDIDATES_MAX);
+    candidates.find(|local| MountedPath::if_known(local).is_some_and(leads_there))
 }
 
 /// Whether keelfs itself serves this file. A layer such as mergerfs passes attributes on, but caches contents and drops
