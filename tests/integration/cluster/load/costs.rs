@@ -58,6 +58,17 @@ async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
     note_count("commands: 10 rounds of 50 swaps", requests(&cluster, 1, "submit") - before, 10..=249);
 }
 
+/// Holds [L1].
+#[test]
+fn a_polled_lock_adds_no_entries() {
+    script(&Cluster::start(1, [1]), include_str!("polled-lock.sh"));
+}
+
+#[test]
+fn an_update_by_rename_sends_nothing_in_vain() {
+    script(&Cluster::start(1, [1]), include_str!("lost-tries.sh"));
+}
+
 /// Holds [L10].
 #[test]
 fn common_programs_need_few_requests_of_the_kernel() {
