@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn only_the_whole_purpose_of_a_session_makes_it_a_notice() {
-        let notice = |purpose| Notice::parse(&format!("keel1, process 7, {purpose}"));
+        let notice = |purpose: &str| Notice::parse(&format!("keel1, process 7, {purpose}"));
         assert_eq!(notice("shutdown of node 12"), Some(Notice::Node(12)));
         assert_eq!(notice("shutdown of mounts"), Some(Notice::Mounts(None)));
         assert_eq!(notice(&Notice::Mounts(Some(3)).purpose()), Some(Notice::Mounts(Some(3))));
