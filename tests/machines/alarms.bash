@@ -106,7 +106,9 @@ damage_a_file() {
 shorten_certificate() {
     local settings=/run/keel1/disk/etc/keelfs
     cp $settings/keys/cert.pem long.pem
-    openssl x509 -in long.pem -CA $settings/authority/ca.pem -CAkey $settings/authority/ca-key.pem -days 30 -out $settings/keys/cert.pem
+    openssl req -new -key $settings/keys/key.pem -subj '/CN=keelfs node' -addext 'subjectAltName = DNS:node.keelfs' -out request
+    openssl x509 -req -in request -copy_extensions copy -CA $settings/authority/ca.pem -CAkey $settings/authority/ca-key.pem -days 30 \
+        -out $settings/keys/cert.pem
     on keel1 systemctl reload keelfs
 }
 
