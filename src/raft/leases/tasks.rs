@@ -153,6 +153,9 @@ fn announce(peers: &Peers, node: NodeId, id: LogId) {
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
     let (Ok(message), Some(address)) = (messages::append_message(&request), peers.address_of(node)) else { return };
     let link = peers.link(node, address, Purpose::Control);
-    // Nobody needs the response. If the connection is not ready, the next request brings the same commit index.
-    drop(link.start(message, Instant::now() + LEASE_TIME).now_or_never());
+    // Nobody needs the response, so only a connection that is not ready needs a task.
+    let mut sending = Box::pin(async move { drop(link.start(message, Instant::now() + LEASE_TIME).await) });
+    if sending.as_mut().now_or_never().is_none() {
+        tokio::spawn(sending);
+    }
 }

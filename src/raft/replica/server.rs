@@ -127,8 +127,8 @@ impl Replica {
     }
 
     /// Applying and publishing one entry costs much more than its share of a batch. So a follower whose state nobody
-    /// needs ignores most commit indexes. That is safe if the request has an uncommitted entry: the leader then sends
-    /// another commit index, also if no entry follows.
+    /// needs ignores most commit indexes. The request must have an uncommitted entry, because its commit brings
+    /// another index. If the majority is lost first, local reads here may lack up to one batch.
     pub(crate) fn may_apply_later(&self, request: &AppendRequest) -> bool {
         let Parts { published, leases, .. } = &*self.parts;
         let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
