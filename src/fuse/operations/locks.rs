@@ -445,10 +445,10 @@ impl Mounted {
         if self.locks.was_refused((ino, range, mode)) {
             match self.proxy.query(Query::TestLock { ino, session, owner, range, mode }, deadline).await {
                 Ok(Answer::Lock(Some(_))) => return Err(Refusal::LockConflict.into()),
-                Ok(_) | Err(Failure::Refused(_)) => {}
+                Ok(_) | Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
                 Err(failure @ (Failure::Borrowed | Failure::Backlog)) => return Err(failure),
                 // No command was sent, so the lock must not count as perhaps held.
-                Err(_) => return Err(Failure::NoMajority),
+                Err(Failure::NoMajority | Failure::Unknown) => return Err(Failure::NoMajority),
             }
         }
         let reply = submit(command).await;
