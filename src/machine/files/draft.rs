@@ -119,11 +119,11 @@ fn info_of(file: &File) -> io::Result<Info> {
 
 /// The result is open only for reading, because nobody could run the new file while it is open for writing.
 fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::Result<File> {
-    check_unchanged(old, version)?;
     let directory = rustix::fs::open(directory_of(target), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into();
     if mount_id(&directory) != mount_id(old) {
         return Err(must_stay("it is a mount point"));
     }
+    check_unchanged(old, version)?;
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mode = Mode::from(old.metadata()?.mode() & 0o777 | 0o600);
     let mut file = match rustix::fs::openat(&directory, ".", flags, mode) {

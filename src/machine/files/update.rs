@@ -27,8 +27,8 @@ use std::time::{Duration, Instant};
 /// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
 const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// An update by rename pauses so many times as long.
-const DRAFT_PAUSE_FACTOR: u32 = 8;
+/// Drafts that collide are stored in vain, so their time counts so many times more.
+const DRAFT_WEIGHT: u32 = 8;
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
 const EDIT_ADVICE: &str =
@@ -80,11 +80,12 @@ impl Update {
         let began = Instant::now();
         let elapsed = |unread: &Unread| began.elapsed().saturating_sub(unread.waited);
         let mut tries = 0_u32;
-        let mut pause_step = Duration::ZERO;
+        let mut draft_time = Duration::ZERO;
         loop {
             let try_began = elapsed(&unread);
             tries = tries.saturating_add(1);
-            let prepared = self.prepare(&mut refusals, &mut unread);
+            let mut draft_began = None;
+            let prepared = self.prepare(&mut refusals, &mut unread, &mut draft_began);
             let (exit, why) = match prepared.and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(Miss::Conflict) => {
@@ -105,13 +106,18 @@ impl Update {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
             let try_time = elapsed(&unread).saturating_sub(try_began);
-            // Drafts that collide are stored in vain, and a try that was lost early does not show how long one takes.
-            pause_step = if self.renames { pause_step.max(DRAFT_PAUSE_FACTOR * try_time) } else { try_time };
-            std::thread::sleep(random_pause(pause_step, tries).min(left));
+            // A try that was lost early does not show how long a draft takes.
+            draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
+            std::thread::sleep(random_pause(try_time + DRAFT_WEIGHT * draft_time, tries).min(left));
         }
     }
 
-    fn prepare(&self, refusals: &mut Refusals, unread: &mut Unread) -> Result<Swap, Miss> {
+    fn prepare(
+        &self,
+        refusals: &mut Refusals,
+        unread: &mut Unread,
+        draft_began: &mut Option<Instant>,
+    ) -> Result<Swap, Miss> {
         let mut file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
@@ -145,6 +151,7 @@ impl Update {
             unread.warn_once();
         }
         if self.renames {
+            *draft_began = Some(Instant::now());
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {

@@ -49,6 +49,7 @@ install -m 666 -g 60 /dev/null mnt1/groups/file
 refused 'without --rename' unshare --map-root-user keelfs update mnt1/groups/file --rename -- cat
 touch volume
 refused 'mount point' unshare --mount sh -c 'mount --bind mnt1/closed volume && keelfs update volume --rename -- cat'
+refused 'mount point' unshare --mount sh -c 'echo 1 >mnt1/gone && mount --bind mnt1/gone volume && rm mnt1/gone && keelfs update volume --rename -- cat'
 
 # These are the calls of an update that is killed before its rename.
 exits_with 137 python3 -c 'import os
