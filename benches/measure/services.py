@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import comparison
+import nodejs
 import postgres
 import tree
 import web
@@ -38,6 +39,7 @@ JOBS = {
     "wiki-quiet": Job("DokuWiki, 4 pages, one second apart", partial(web.pages, count=4, pause_s=1)),
     "nginx": Job("nginx, 2,000 requests", partial(web.files, clients=1)),
     "nginx-8": Job("nginx, 2,000 requests, 8 clients", partial(web.files, clients=8)),
+    "node": Job("Node.js, 5 starts of an Express application", nodejs.starts),
 }
 
 
