@@ -74,13 +74,13 @@ pub struct NodeReport {
     /// Whether only the reserve is left.
     pub storage_full: Option<bool>,
     /// The size of the file system, which other programs may use too.
-    pub(super) disk_bytes: Option<u64>,
-    pub(super) disk_hangs: bool,
-    pub(crate) shutting_down: bool,
-    pub(super) sessions: Option<u64>,
-    pub(super) fullest_quota_permille: Option<u64>,
+    pub disk_bytes: Option<u64>,
+    pub disk_hangs: bool,
+    pub shutting_down: bool,
+    pub sessions: Option<u64>,
+    pub fullest_quota_permille: Option<u64>,
     /// The node has sent its status, but not its metrics, so most of its problems are unknown.
-    pub(super) lacks_metrics: bool,
+    pub lacks_metrics: bool,
     /// The version of the node's program.
     pub version: Option<String>,
     /// On the node's machine.
