@@ -310,11 +310,7 @@ const status = () => {
         overview.nodes.filter(node => node.voter).map(voter),
       ),
     ),
-    el(
-      'ul',
-      { class: 'problems', 'aria-label': 'What needs attention' },
-      overview.problems.map(problem),
-    ),
+    el('ul', { class: 'problems', 'aria-label': 'What needs attention' }, overview.problems.map(problem)),
     el('div', { class: 'figures' }, storage(overview.storage), speed('Changes', 'changes'), speed('Reads', 'reads')),
     el('h2', { class: 'title', id: 'nodes' }, 'Nodes'),
     nodes(),
