@@ -5,6 +5,11 @@ PATH=$PWD/order/bin:$PATH
 mkdir -p "$MOCKS"/{units,jobs,containers}
 touch "$MOCKS"/{orders,questions}
 
+# This namespace has copies of the mounts of other tests, and `doctor` would report the dead ones.
+while read -r point; do
+    umount --no-canonicalize --internal-only --lazy "$point" || true
+done < <(findmnt --noheadings --list --output TARGET --types fuse.keelfs)
+
 dpkg -i "$MACHINES/keelfs.deb"
 
 # set_up FLAG…
