@@ -7,7 +7,6 @@
 
 use crate::base::payload::MembersAt;
 use crate::base::settings::Timing;
-use crate::base::types::LeaderId;
 use crate::parts::Parts;
 use crate::peers::messages::INTRODUCE;
 use crate::storage::machine::Raft;
@@ -21,12 +20,14 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     // Enough for an election, and for the voter leases of the others to end.
     let turn = timing.heartbeat / 2;
     let trust = &parts.leases.trust;
+    // The vote is read each time: a node that has voted for a successor meanwhile must not campaign against it.
+    let followed = || {
+        let vote = parts.reports.read(|report| report.vote);
+        trust.heard().filter(|(leader, _)| vote.committed && vote.leader_id == *leader && leader.node_id != parts.own)
+    };
     parts.admission.admitted().await;
     // No message wakes this task. No pause is much longer than a voter lease, so a new leader is noticed in time.
     loop {
-        let vote = parts.reports.read(|report| report.vote);
-        let is_followed = |leader: LeaderId| vote.committed && vote.leader_id == leader && leader.node_id != parts.own;
-        let followed = || trust.heard().filter(|(leader, _)| is_followed(*leader));
         let last = followed();
         let Some((leader, heard)) = last else {
             sleep(timing.election_min).await;
