@@ -25,12 +25,14 @@ use indexes::Indexes;
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, SessionId};
 use parking_lot::Mutex;
 use ranges::GrantedRanges;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
-/// With more polled locks than this, some refused tries become log entries again.
-const REFUSED_MAX: usize = 10_000;
+/// After so many refusals in a row, a lock counts as *polled*: its holder seems to keep it.
+const POLLED_AFTER_REFUSALS: u32 = 10;
+/// With more refused locks than this, their counts begin again.
+const REFUSED_LOCKS_MAX: usize = 10_000;
 
 type WantedLock = (Ino, LockRange, LockMode);
 
@@ -42,8 +44,8 @@ pub struct LockTable {
     indexes: Indexes,
     /// The locks of programs on claimed files, and the session of those claims.
     claimed: Mutex<(SessionId, Locks)>,
-    /// The locks whose last try was refused.
-    refused: Mutex<BTreeSet<WantedLock>>,
+    /// How many tries of each lock were refused in a row.
+    refusals: Mutex<BTreeMap<WantedLock, u32>>,
 }
 
 #[derive(Default)]
@@ -83,19 +85,19 @@ impl LockTable {
         &self.indexes
     }
 
-    pub(crate) fn was_refused(&self, lock: WantedLock) -> bool {
-        self.refused.lock().contains(&lock)
+    pub(crate) fn is_polled(&self, lock: WantedLock) -> bool {
+        self.refusals.lock().get(&lock).is_some_and(|count| *count >= POLLED_AFTER_REFUSALS)
     }
 
     pub(crate) fn note_try(&self, lock: WantedLock, is_refused: bool) {
-        let mut refused = self.refused.lock();
-        if refused.len() >= REFUSED_MAX {
-            refused.clear();
+        let mut refusals = self.refusals.lock();
+        if refusals.len() >= REFUSED_LOCKS_MAX {
+            refusals.clear();
         }
         if is_refused {
-            refused.insert(lock);
+            *refusals.entry(lock).or_default() += 1;
         } else {
-            refused.remove(&lock);
+            refusals.remove(&lock);
         }
     }
 

@@ -429,8 +429,11 @@ impl Mounted {
         })
     }
 
-    /// A refused command is a log entry too, and a standby may try a lock for ever. So after a refusal, the next try
+    /// A refused command is a log entry too, and a standby may try a lock for ever. So the try of a polled lock
     /// begins with a query. Like the command, that query is linearizable, and recalls the courtesy of a silent holder.
+    ///
+    /// The first tries are commands, and so are the next ones once a query has found the lock free. If the holder
+    /// unlocks and locks again at once, only a command can come in between.
     async fn submit_lock(
         &self,
         session: SessionId,
@@ -442,7 +445,7 @@ impl Mounted {
         let Command::Lock { ino, owner, range, mode, wait: false, .. } = command else {
             return submit(command).await;
         };
-        if self.locks.was_refused((ino, range, mode)) {
+        if self.locks.is_polled((ino, range, mode)) {
             match self.proxy.query(Query::TestLock { ino, session, owner, range, mode }, deadline).await {
                 Ok(Answer::Lock(Some(_))) => return Err(Refusal::LockConflict.into()),
                 Ok(_) | Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
@@ -450,6 +453,7 @@ impl Mounted {
                 // No command was sent, so the lock must not count as perhaps held.
                 Err(Failure::NoMajority | Failure::Unknown) => return Err(Failure::NoMajority),
             }
+            self.locks.note_try((ino, range, mode), false);
         }
         let reply = submit(command).await;
         self.locks.note_try((ino, range, mode), matches!(reply, Err(Failure::Refused(Refusal::LockConflict))));

@@ -5,7 +5,7 @@ mounted standby "$NODE1"
 python3 "$SOURCES/load/polled_lock.py"
 unmounted standby
 
-# For each kind: the holder's lock, the first refusal, and the standby's lock.
+# For each kind: the holder's lock, the first ten refusals, and the standby's lock.
 keelfs cluster stop
 keelfs log cluster/node-1 >entries
-is 9 grep -c 'Lock.*Exclusive' entries
+is 36 grep -c 'Lock.*Exclusive' entries
