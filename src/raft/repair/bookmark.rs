@@ -3,9 +3,13 @@
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
 use keelfs_log::Log;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const NOTE: &str = "scrub";
+const DAMAGE_NOTE: &str = "damage";
+/// So many indexes fit into a note.
+const DAMAGED_ENTRIES_MAX: usize = 24;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bookmark {
@@ -19,17 +23,35 @@ pub struct Bookmark {
 
 impl Bookmark {
     pub async fn load(log: &Log) -> Bookmark {
-        let log = log.clone();
-        let note = blocking(move || Ok(log.named_note(NOTE))).await.unwrap_or_default();
-        note.and_then(|note| codec::decode(NOTE, &note).ok()).unwrap_or_default()
+        load(log, NOTE).await
     }
 
     /// After a failure, the next start reads some data again.
     pub async fn save(self, log: &Log) {
-        let log = log.clone();
-        let write = move || log.write_named_note(NOTE, &codec::encode(NOTE, &self).map_err(io_error)?, false);
-        if let Err(error) = blocking(write).await {
-            tracing::debug!("cannot note how far the scrub is: {error}");
-        }
+        save(log, NOTE, self).await;
+    }
+}
+
+/// The first entries that the last complete pass has left damaged.
+pub async fn load_damage(log: &Log) -> Vec<u64> {
+    load(log, DAMAGE_NOTE).await
+}
+
+pub async fn save_damage(log: &Log, mut entries: Vec<u64>) {
+    entries.truncate(DAMAGED_ENTRIES_MAX);
+    save(log, DAMAGE_NOTE, entries).await;
+}
+
+async fn load<T: DeserializeOwned + Default>(log: &Log, name: &'static str) -> T {
+    let log = log.clone();
+    let note = blocking(move || Ok(log.named_note(name))).await.unwrap_or_default();
+    note.and_then(|note| codec::decode(name, &note).ok()).unwrap_or_default()
+}
+
+async fn save(log: &Log, name: &'static str, value: impl Serialize + Send + 'static) {
+    let log = log.clone();
+    let write = move || log.write_named_note(name, &codec::encode(name, &value).map_err(io_error)?, false);
+    if let Err(error) = blocking(write).await {
+        tracing::debug!("cannot write the note {name}: {error}");
     }
 }

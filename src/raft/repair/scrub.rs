@@ -10,7 +10,7 @@
 //! and refuses without either. Nothing else is lost, because every entry is on a majority of the nodes.
 
 use super::bodies::{fetch_body, missing};
-use super::bookmark::Bookmark;
+use super::bookmark::{Bookmark, load_damage, save_damage};
 use super::{dead_bodies, lost};
 use crate::base::blocking::{blocking, compute, io_error};
 use crate::parts::Parts;
@@ -131,6 +131,23 @@ impl ScrubHandle {
         }
     }
 
+    /// A restart and a new pass both begin without findings. Damage that is still there must not seem to have ended.
+    async fn recall_damage(&self, parts: &Parts) {
+        // An interrupted pass still counts the damage before its bookmark.
+        let first = Bookmark::load(&parts.log).await.next.unwrap_or(0);
+        for index in load_damage(&parts.log).await.into_iter().filter(|index| *index >= first) {
+            self.examine(parts, LogIndex(index)).await;
+        }
+    }
+
+    /// Only a state that has applied an entry tells whether a file needs its body.
+    async fn recall_damage_at_start(&self, parts: &Parts) {
+        let Some(last) = load_damage(&parts.log).await.into_iter().max() else { return };
+        if parts.published.watch().wait_for(|applied| applied.0 >= last).await.is_ok() {
+            self.recall_damage(parts).await;
+        }
+    }
+
     /// When a pass last ended, since 1970.
     pub fn ended_seconds(&self) -> Option<u64> {
         self.bookmark.lock().ended_seconds
@@ -155,7 +172,7 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (stop, shared) = (parts.stop.clone(), handle.clone());
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
-        futures_util::join!(lost, run(&raft, &parts, &shared, rate, wanted))
+        futures_util::join!(lost, shared.recall_damage_at_start(&parts), run(&raft, &parts, &shared, rate, wanted))
     }));
     handle
 }
@@ -169,6 +186,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
         let pass_when_due = async {
             tokio::time::sleep_until(next.into()).await;
             next = Instant::now() + PASS_EVERY;
+            shared.recall_damage(parts).await;
             let from = *bookmark.lock();
             Pass { raft, parts, status, unrepaired, bookmark, repair: true, rate: Some(rate) }.run(from).await;
             met.lock().clear();
@@ -209,6 +227,8 @@ impl Pass<'_> {
         self.records(from.next.unwrap_or(0)).await;
         self.missing_bodies().await;
         self.snapshot().await;
+        let damaged = self.unrepaired.lock().iter().map(|(index, _)| *index).collect();
+        save_damage(&self.parts.log, damaged).await;
         let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
         self.remember(Bookmark { ended_seconds, ..Bookmark::default() }).await;
         let mut status = self.status.lock();

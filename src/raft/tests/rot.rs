@@ -279,6 +279,22 @@ async fn a_scrub_finds_and_repairs_damage_in_unread_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unrepaired_damage_is_reported_after_a_restart_until_its_file_is_replaced() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.put("lost", noise(0, 3000)).await;
+    cluster.put("intact", noise(1, 3000)).await;
+    cluster.rot(1, &noise(0, 3000)[1000..]);
+    assert_eq!(cluster.scrub(1, true).await.damaged, 1);
+
+    cluster.restart(1).await;
+    let replica = cluster.replica(1);
+    until("the damage is known again", || replica.status().scrub.damaged == 1).await;
+    assert_eq!(replica.status().scrub.findings[0].files, ["/lost"]);
+    cluster.put("lost", noise(2, 3000)).await;
+    assert_eq!(replica.status().scrub.damaged, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scrub_repairs_all_missing_bodies_and_lists_the_first() {
     let mut cluster = Cluster::start(3).await;
     for round in 0..120 {
