@@ -46,9 +46,11 @@ impl Memory {
     pub fn observe(&mut self, state: State, problems: &[Problem], checks_min: u32) -> bool {
         let present = keys(problems);
         // A problem that comes and goes, as in a crash loop, must be told once. So a check without the problem takes
-        // back only one count, but a check with a problem that was told takes back all.
+        // back only one count, but a check with a problem that was told takes back all. A node that only changes from
+        // one new problem to another has not recovered.
+        let troubled: BTreeSet<_> = present.difference(&self.told).map(|key| node_of(key)).collect();
         self.differences.retain(|key, checks| {
-            if !present.contains(key) && !self.told.contains(key) {
+            if !troubled.contains(&node_of(key)) && !self.told.contains(key) {
                 *checks = checks.saturating_sub(1);
             }
             *checks > 0 && !(present.contains(key) && self.told.contains(key))
@@ -57,7 +59,7 @@ impl Memory {
             *self.differences.entry(key.clone()).or_default() += 1;
         }
         self.silent_checks = self.silent_checks.saturating_add(1);
-        let is_reminder = !self.told.is_empty() && self.silent_checks >= REMINDER_CHECKS;
+        let is_reminder = !self.told.is_disjoint(&present) && self.silent_checks >= REMINDER_CHECKS;
         let has_news = is_reminder || self.differences.values().any(|checks| *checks >= checks_min);
         if has_news {
             *self = Memory { state, told: present, ..Memory::default() };
@@ -77,14 +79,21 @@ fn keys(problems: &[Problem]) -> BTreeSet<String> {
     problems.iter().filter(|problem| problem.severity != Severity::Notice).map(key).collect()
 }
 
+fn node_of(key: &str) -> Option<&str> {
+    key.split(' ').nth(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Each word is a check, and each digit a node that is down. Returns the numbers of the checks with news.
+    /// Each word is a check, each digit a node that is down, and `c` a fault of node 1 with another name. Returns the
+    /// numbers of the checks with news.
     fn messages(checks: &str) -> Vec<usize> {
         let mut memory = Memory::default();
-        let down = |node: char| Some(Problem { node: Some(node.to_digit(10)?.into()), ..Problem::warning("", "", "") });
+        let fault = |name, node: u32| Problem { node: Some(node.into()), ..Problem::warning(name, "", "") };
+        let down =
+            |node: char| if node == 'c' { Some(fault("cut", 1)) } else { Some(fault("down", node.to_digit(10)?)) };
         let mut has_news =
             |nodes: &str| memory.observe(State::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
         checks.split(' ').zip(1..).filter(|(nodes, _)| has_news(nodes)).map(|(_, number)| number).collect()
@@ -95,6 +104,8 @@ mod tests {
         assert_eq!(messages("1 1 1 2 2 2 3 3 3 - 1 1 1 -"), [0; 0], "reboots");
         assert_eq!(messages("1 1 1 1 1 12 12 12 12 2 - - - - - - -"), [4, 9, 13], "two failures, and their end");
         assert_eq!(messages("1 1 - 1 1 - 1 1 - - - 1 - - - 1"), [8], "a crash loop");
+        assert_eq!(messages("1 c 1 c 1 c 1 c 1 c 1 c 1 c 1 c"), [7], "changing faults");
+        assert_eq!(messages(&["1 ".repeat(1443), "- 1".into()].concat()), [4, 1445], "no reminder says healthy");
         assert_eq!(messages(&"1 ".repeat(3000)), [4, 1444, 2884], "reminders");
     }
 }
