@@ -27,8 +27,8 @@ use std::time::{Duration, Instant};
 /// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
 const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Drafts that collide are stored in vain, so their time counts so many times more.
-const DRAFT_WEIGHT: u32 = 8;
+/// Drafts that collide are stored in vain, so a pause may be longer by so many times the duration of a draft.
+const DRAFT_WEIGHT: u32 = 2;
 /// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
 const EDIT_ADVICE: &str =
@@ -108,7 +108,7 @@ impl Update {
             let try_time = elapsed(&unread).saturating_sub(try_began);
             // A try that was lost early does not show how long a draft takes.
             draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
-            std::thread::sleep(random_pause(try_time + DRAFT_WEIGHT * draft_time, tries).min(left));
+            std::thread::sleep(random_pause(try_time, tries, draft_time).min(left));
         }
     }
 
@@ -289,8 +289,8 @@ fn refused(why: &str) -> Miss {
 }
 
 /// Rivals that paused equally long would collide again. They need about as long for a try as this process.
-fn random_pause(try_time: Duration, tries: u32) -> Duration {
-    let longest = try_time.saturating_mul(tries.min(PAUSE_TRIES_MAX)).min(PAUSE_MAX);
+fn random_pause(try_time: Duration, tries: u32, draft_time: Duration) -> Duration {
+    let longest = (try_time * tries.min(PAUSE_TRIES_MAX) + draft_time * DRAFT_WEIGHT).min(PAUSE_MAX);
     let random = uuid::Uuid::new_v4().as_fields().0;
     longest.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
