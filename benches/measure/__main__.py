@@ -11,6 +11,7 @@ from pathlib import Path
 
 import calls
 import cas
+import change
 import large
 import machine
 import memory
@@ -27,6 +28,7 @@ PARTS: dict[str, Callable[[Options], None]] = {
     "programs": programs.measure,
     "services": services.measure,
     "calls": calls.measure,
+    "change": change.measure,
     "large": large.measure,
     "memory": memory.measure,
     "cas": cas.measure,
