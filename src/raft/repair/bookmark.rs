@@ -2,6 +2,7 @@
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
+use keelfs_fs::LogIndex;
 use keelfs_log::Log;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,12 +33,12 @@ impl Bookmark {
     }
 }
 
-/// The first entries that the last complete pass has left damaged.
-pub async fn load_damage(log: &Log) -> Vec<u64> {
+/// The first entries whose bodies are known to be damaged.
+pub async fn load_damage(log: &Log) -> Vec<LogIndex> {
     load(log, DAMAGE_NOTE).await
 }
 
-pub async fn save_damage(log: &Log, mut entries: Vec<u64>) {
+pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
     entries.truncate(DAMAGED_ENTRIES_MAX);
     save(log, DAMAGE_NOTE, entries).await;
 }

@@ -56,8 +56,9 @@ struct Demand {
 #[derive(Clone)]
 pub struct ScrubHandle {
     status: Arc<Mutex<ScrubStatus>>,
-    /// The damage that reads have met since a pass last ended. A pass may take days to get there.
-    met: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
+    /// The first unrepaired bodies that reads and passes have found. They are reported also after a restart, and
+    /// while the next pass has not reached them, which may take days.
+    known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
     /// The entries that the last pass has left damaged, each with the text of its finding.
     unrepaired: Arc<Mutex<Vec<(u64, String)>>>,
     /// The number of [`lost`] bodies, and the findings of the first ones.
@@ -72,14 +73,16 @@ impl ScrubHandle {
         self.forget_unneeded(parts);
         let mut status = self.status.lock().clone();
         let (lost_count, lost) = self.lost.lock().clone();
-        let mut met = self.met.lock();
-        met.retain(|index, _| parts.needs_body(*index));
-        for finding in lost.iter().chain(met.values()) {
-            if status.findings.iter().all(|known| known.what != finding.what) {
-                note(&mut status, finding.clone());
+        let mut known = self.known.lock();
+        known.retain(|index, _| parts.needs_body(*index));
+        for finding in lost.iter().chain(known.values()) {
+            if !has_many_findings(&status) && status.findings.iter().all(|listed| listed.what != finding.what) {
+                status.findings.push(finding.clone());
             }
         }
-        status.damaged = status.damaged.max(status.mended + lost_count);
+        // These counts overlap.
+        let listed = status.findings.iter().filter(|finding| !finding.mended).count();
+        status.damaged = status.damaged.max(status.mended + lost_count.max(listed.max(known.len()) as u64));
         status
     }
 
@@ -115,37 +118,51 @@ impl ScrubHandle {
         compute(|| lost::save(&parts.log, &[]))
     }
 
-    /// Verify one body now, and report its damage until the next pass ends, or its files are deleted.
+    /// Verify one body now, and report its damage.
     pub async fn examine(&self, parts: &Parts, index: LogIndex) {
-        let is_new = |met: &BTreeMap<_, _>| met.len() < FINDINGS_MAX && !met.contains_key(&index);
-        if !is_new(&self.met.lock()) || !parts.needs_body(index) {
+        let is_new = |known: &BTreeMap<_, _>| known.len() < FINDINGS_MAX && !known.contains_key(&index);
+        if !is_new(&self.known.lock()) || !parts.needs_body(index) {
             return;
         }
-        let log = parts.log.clone();
-        let Ok(Err(damage)) = blocking(move || Ok(log.verify(index.0))).await else { return };
-        let files = files_of(parts, index).await;
+        let Some(finding) = finding_of(parts, index).await else { return };
         // The body may have been reclaimed meanwhile.
         if parts.needs_body(index) && parts.log.has_body(index.0) {
-            tracing::warn!("a read has found: {damage}; files {files:?}");
-            self.met.lock().insert(index, Finding { what: damage.to_string(), files, mended: false });
+            tracing::warn!("a read has found: {}; files {:?}", finding.what, finding.files);
+            self.add_known(parts, index, finding).await;
         }
     }
 
-    /// A restart and a new pass both begin without findings. Damage that is still there must not seem to have ended.
-    async fn recall_damage(&self, parts: &Parts) {
-        // An interrupted pass still counts the damage before its bookmark.
-        let first = Bookmark::load(&parts.log).await.next.unwrap_or(0);
-        for index in load_damage(&parts.log).await.into_iter().filter(|index| *index >= first) {
-            self.examine(parts, LogIndex(index)).await;
+    async fn add_known(&self, parts: &Parts, index: LogIndex, finding: Finding) {
+        if self.known.lock().len() < FINDINGS_MAX {
+            self.known.lock().insert(index, finding);
+            self.save_known(parts).await;
         }
     }
 
-    /// Only a state that has applied an entry tells whether a file needs its body.
-    async fn recall_damage_at_start(&self, parts: &Parts) {
-        let Some(last) = load_damage(&parts.log).await.into_iter().max() else { return };
-        if parts.published.watch().wait_for(|applied| applied.0 >= last).await.is_ok() {
-            self.recall_damage(parts).await;
+    async fn save_known(&self, parts: &Parts) {
+        let indexes = self.known.lock().keys().copied().collect();
+        save_damage(&parts.log, indexes).await;
+    }
+
+    async fn load_known(&self, parts: &Parts) {
+        for index in load_damage(&parts.log).await {
+            // Only a state that has applied the entry tells whether a file needs its body.
+            let _ = parts.published.watch().wait_for(|applied| *applied >= index).await;
+            if let Some(finding) = finding_of(parts, index).await {
+                self.known.lock().insert(index, finding);
+            }
         }
+    }
+
+    /// Reads and other nodes repair bodies too.
+    async fn forget_repaired(&self, parts: &Parts) {
+        let indexes: Vec<_> = self.known.lock().keys().copied().collect();
+        for index in indexes {
+            if finding_of(parts, index).await.is_none() {
+                self.known.lock().remove(&index);
+            }
+        }
+        self.save_known(parts).await;
     }
 
     /// When a pass last ended, since 1970.
@@ -167,18 +184,18 @@ impl ScrubHandle {
 /// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
-    let (status, met, unrepaired, lost, bookmark, demanded) = Default::default();
-    let handle = ScrubHandle { status, met, unrepaired, lost, bookmark, demanded, demands };
+    let (status, known, unrepaired, lost, bookmark, demanded) = Default::default();
+    let handle = ScrubHandle { status, known, unrepaired, lost, bookmark, demanded, demands };
     let (stop, shared) = (parts.stop.clone(), handle.clone());
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
-        futures_util::join!(lost, shared.recall_damage_at_start(&parts), run(&raft, &parts, &shared, rate, wanted))
+        futures_util::join!(lost, shared.load_known(&parts), run(&raft, &parts, &shared, rate, wanted))
     }));
     handle
 }
 
 async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
-    let ScrubHandle { status, met, unrepaired, bookmark, .. } = shared;
+    let ScrubHandle { status, bookmark, .. } = shared;
     let loaded = Bookmark::load(&parts.log).await;
     *bookmark.lock() = loaded;
     let mut next = Instant::now() + if loaded.next.is_some() { Duration::ZERO } else { FIRST_AFTER };
@@ -186,18 +203,15 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
         let pass_when_due = async {
             tokio::time::sleep_until(next.into()).await;
             next = Instant::now() + PASS_EVERY;
-            shared.recall_damage(parts).await;
             let from = *bookmark.lock();
-            Pass { raft, parts, status, unrepaired, bookmark, repair: true, rate: Some(rate) }.run(from).await;
-            met.lock().clear();
+            Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(from).await;
         };
         // A requested pass replaces the slow one.
         tokio::select! {
             () = pass_when_due, if rate > 0 => {}
             demand = wanted.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
-                Pass { raft, parts, status, unrepaired, bookmark, repair, rate: None }.run(Bookmark::default()).await;
-                met.lock().clear();
+                Pass { raft, parts, shared, repair, rate: None }.run(Bookmark::default()).await;
                 status.lock().demand_done = number;
             }
         }
@@ -207,9 +221,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
 struct Pass<'s> {
     raft: &'s Raft,
     parts: &'s Parts,
-    status: &'s Mutex<ScrubStatus>,
-    unrepaired: &'s Mutex<Vec<(u64, String)>>,
-    bookmark: &'s Mutex<Bookmark>,
+    shared: &'s ScrubHandle,
     repair: bool,
     /// Bytes per second.
     rate: Option<u64>,
@@ -218,8 +230,8 @@ struct Pass<'s> {
 impl Pass<'_> {
     async fn run(&self, from: Bookmark) {
         {
-            let mut status = self.status.lock();
-            self.unrepaired.lock().clear();
+            let mut status = self.shared.status.lock();
+            self.shared.unrepaired.lock().clear();
             let (passes, demand_done) = (status.passes, status.demand_done);
             *status =
                 ScrubStatus { running: true, passes, demand_done, damaged: from.unrepaired, ..ScrubStatus::default() };
@@ -227,11 +239,10 @@ impl Pass<'_> {
         self.records(from.next.unwrap_or(0)).await;
         self.missing_bodies().await;
         self.snapshot().await;
-        let damaged = self.unrepaired.lock().iter().map(|(index, _)| *index).collect();
-        save_damage(&self.parts.log, damaged).await;
+        self.shared.forget_repaired(self.parts).await;
         let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
         self.remember(Bookmark { ended_seconds, ..Bookmark::default() }).await;
-        let mut status = self.status.lock();
+        let mut status = self.shared.status.lock();
         status.running = false;
         status.passes += 1;
         if status.damaged > 0 {
@@ -240,13 +251,13 @@ impl Pass<'_> {
     }
 
     async fn remember(&self, bookmark: Bookmark) {
-        *self.bookmark.lock() = bookmark;
+        *self.shared.bookmark.lock() = bookmark;
         bookmark.save(&self.parts.log).await;
     }
 
     fn bookmark_at(&self, index: u64) -> Bookmark {
-        let status = self.status.lock();
-        Bookmark { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.bookmark.lock() }
+        let status = self.shared.status.lock();
+        Bookmark { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.bookmark.lock() }
     }
 
     /// Get an intact copy from another node: of the entry if it is in the log, otherwise of the body. If no other node
@@ -332,7 +343,7 @@ impl Pass<'_> {
             match verified {
                 Ok(bytes) => {
                     self.pace(bytes).await;
-                    let mut status = self.status.lock();
+                    let mut status = self.shared.status.lock();
                     status.records += 1;
                     status.bytes += bytes;
                 }
@@ -378,12 +389,18 @@ impl Pass<'_> {
             return None;
         }
         let mut files = Vec::new();
-        if !has_many_findings(&self.status.lock()) {
+        if !has_many_findings(&self.shared.status.lock()) {
             files = files_of(self.parts, LogIndex(index)).await;
             tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
         }
-        note(&mut self.status.lock(), Finding { what: damage.to_string(), files, mended: repaired });
-        let mut unrepaired = self.unrepaired.lock();
+        let finding = Finding { what: damage.to_string(), files, mended: repaired };
+        if repaired {
+            self.shared.known.lock().remove(&LogIndex(index));
+        } else if self.parts.needs_body(LogIndex(index)) {
+            self.shared.add_known(self.parts, LogIndex(index), finding.clone()).await;
+        }
+        note(&mut self.shared.status.lock(), finding);
+        let mut unrepaired = self.shared.unrepaired.lock();
         if !repaired && unrepaired.len() < UNREPAIRED_MAX {
             unrepaired.push((index, damage.to_string()));
         }
@@ -394,13 +411,13 @@ impl Pass<'_> {
         match verify_snapshot(&self.parts.log).await {
             Ok(bytes) => {
                 self.pace(bytes).await;
-                self.status.lock().bytes += bytes;
+                self.shared.status.lock().bytes += bytes;
             }
             Err(damage) => {
                 let repaired = self.repair && self.rebuild_snapshot().await;
                 tracing::warn!("the scrub found: {damage}; replaced: {repaired}");
                 note(
-                    &mut self.status.lock(),
+                    &mut self.shared.status.lock(),
                     Finding { what: damage.to_string(), files: Vec::new(), mended: repaired },
                 );
             }
@@ -420,6 +437,17 @@ impl Pass<'_> {
 fn is_needed(parts: &Parts, index: u64) -> bool {
     let purged = parts.log.state().last_purged.map_or(0, |purged| purged.index + 1);
     index >= purged || parts.needs_body(LogIndex(index))
+}
+
+/// `None`: the body is intact.
+async fn finding_of(parts: &Parts, index: LogIndex) -> Option<Finding> {
+    let log = parts.log.clone();
+    let damage = match blocking(move || Ok(log.verify(index.0))).await.ok()? {
+        Err(damage) => damage,
+        Ok(_) if parts.log.has_body(index.0) => return None,
+        Ok(_) => StorageError::NoBody { index: index.0 },
+    };
+    Some(Finding { what: damage.to_string(), files: files_of(parts, index).await, mended: false })
 }
 
 async fn files_of(parts: &Parts, index: LogIndex) -> Vec<String> {

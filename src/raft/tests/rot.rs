@@ -1,6 +1,7 @@
 //! Damage on one node's disk is found, repaired from the others, and never served. It never stops more than that node.
 
 use super::*;
+use crate::repair::bookmark::Bookmark;
 use keelfs_base::codec;
 use keelfs_fs::{Importer, Item};
 use keelfs_log::StorageError;
@@ -285,6 +286,18 @@ async fn unrepaired_damage_is_reported_after_a_restart_until_its_file_is_replace
     cluster.put("intact", noise(1, 3000)).await;
     cluster.rot(1, &noise(0, 3000)[1000..]);
     assert_eq!(cluster.scrub(1, true).await.damaged, 1);
+
+    // The node was stopped during a pass, which had gone beyond the damage.
+    let replica = cluster.replica(1);
+    let next = Some(replica.holds().0);
+    Bookmark { next, ..Bookmark::default() }.save(&replica.parts.log).await;
+    drop(replica);
+    cluster.tuning.scrub_bytes_per_second = 1 << 30;
+    cluster.restart(1).await;
+    let replica = cluster.replica(1);
+    until("the end of the pass", || replica.status().scrub.passes == 1).await;
+    until("the damage is known after the pass", || replica.status().scrub.damaged == 1).await;
+    drop(replica);
 
     cluster.restart(1).await;
     let replica = cluster.replica(1);
