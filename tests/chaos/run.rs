@@ -464,9 +464,8 @@ fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Re
             report.notes.push(format!(
                 "all logs begin at entry {first} or later: {some} of {all} calls were checked against one"
             ));
-            // Mixed runs and large files force purges, even just before the end. The workloads have checked their calls.
-            let forces_purges = cluster.setup.mixed.is_some() || history.of("large").next().is_some();
-            if some < JUDGED_BY_LOG_MIN && !forces_purges {
+            // A mixed run forces purges. The workloads have checked its calls.
+            if some < JUDGED_BY_LOG_MIN && cluster.setup.mixed.is_none() {
                 report.void.push(format!("only {some} calls could be checked against the log"));
             }
         }
