@@ -24,7 +24,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
+/// The longest pause grows with each try, up to so many times the duration of a try. It never exceeds [`PAUSE_MAX`].
 const PAUSE_TRIES_MAX: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Drafts that collide are stored in vain, so a pause may be longer by so many times the duration of a draft.

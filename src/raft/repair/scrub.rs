@@ -80,9 +80,10 @@ impl ScrubHandle {
                 status.findings.push(finding.clone());
             }
         }
-        // These counts overlap.
+        // One damaged body can be in several of these counts, so their sum would be too high.
         let listed = status.findings.iter().filter(|finding| !finding.mended).count();
-        status.damaged = status.damaged.max(status.mended + lost_count.max(listed.max(known.len()) as u64));
+        let unrepaired = lost_count.max(listed as u64).max(known.len() as u64);
+        status.damaged = status.damaged.max(status.mended + unrepaired);
         status
     }
 
@@ -154,7 +155,7 @@ impl ScrubHandle {
         }
     }
 
-    /// Reads and other nodes repair bodies too.
+    /// Verifies the known damage again, because a body can also be repaired outside a pass.
     async fn forget_repaired(&self, parts: &Parts) {
         let indexes: Vec<_> = self.known.lock().keys().copied().collect();
         for index in indexes {

@@ -60,7 +60,7 @@ async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
 
 /// Holds [L1].
 #[test]
-fn a_polled_lock_adds_no_entries() {
+fn a_polled_lock_stops_adding_entries() {
     script(&Cluster::start(1, [1]), include_str!("polled-lock.sh"));
 }
 
