@@ -27,6 +27,7 @@ SERVERS = {
     "PostgreSQL": ("lib/postgresql/*/bin/initdb", "-V"),
     "PHP": ("bin/php-cgi[0-9]*", "-v"),
     "nginx": ("sbin/nginx", "-v"),
+    "Node.js": ("bin/node", "-v"),
 }
 WIKI_VERSION = Path("/usr/share/dokuwiki/VERSION")
 
