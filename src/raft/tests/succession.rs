@@ -1,6 +1,10 @@
 //! Changes of the leader that wait for no election timeout. These tests switch that timeout off.
 
 use super::*;
+use crate::base::types::log_id;
+use crate::replica::succession;
+use futures_util::FutureExt;
+use openraft::raft::VoteRequest;
 
 /// On a busy machine, two voters may campaign at once. Then only a timeout helps.
 async fn expect_election(cluster: &Cluster, term: u64) {
@@ -32,6 +36,34 @@ async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() 
     cluster.set_election_timeouts(false).await;
     expect_election(&cluster, second.term).await;
     cluster.put("after", body(2, 10)).await;
+}
+
+/// On slow disks, a successor may still be saving its election when the next voter's turn comes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_does_not_campaign_against_the_successor_for_which_it_has_voted() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.set_election_timeouts(false).await;
+    cluster.agree().await;
+    let leader = cluster.leader().await.id();
+    let term = cluster.replica(leader).status().term;
+    cluster.replica(leader).raft.runtime_config().heartbeat(false);
+    let voters: Vec<_> = (1..=3).filter(|node| *node != leader).map(|node| cluster.replica(node)).collect();
+
+    // This copy of the task begins to wait for its turn before the vote, and continues after the leader has ended.
+    let mut watching = succession::run(voters[0].raft.clone(), voters[0].parts.clone(), TIMING).boxed();
+    assert!(watching.as_mut().now_or_never().is_none());
+    let successor = Vote::new(term + 1, leader);
+    for voter in &voters {
+        let request = VoteRequest {
+            vote: successor,
+            last_log_id: voter.parts.log.state().last.map(log_id),
+            leadership_transfer_from: Some(Vote::new_committed(term, leader)),
+        };
+        assert!(voter.raft.vote(request).await.unwrap().vote_granted);
+    }
+    cluster.stop(leader).await;
+    let _ = tokio::time::timeout(3 * TIMING.election_max, watching).await;
+    assert!(voters.iter().all(|voter| voter.parts.reports.now().vote == successor));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
