@@ -52,6 +52,7 @@ async fn a_voter_does_not_campaign_against_the_successor_for_which_it_has_voted(
     // This copy of the task begins to wait for its turn before the vote, and continues after the leader has ended.
     let mut watching = succession::run(voters[0].raft.clone(), voters[0].parts.clone(), TIMING).boxed();
     assert!(watching.as_mut().now_or_never().is_none());
+    // The ID of the leader, which will be stopped, stands in for a successor that does not answer yet.
     let successor = Vote::new(term + 1, leader);
     for voter in &voters {
         let request = VoteRequest {
