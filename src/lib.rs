@@ -36,7 +36,7 @@ pub mod node;
 // The layers that are crates of their own.
 use {
     keelfs_archive as archive,
-    keelfs_base::{durable, text},
+    keelfs_base::{cgroup, durable, proc, text},
 };
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub use {

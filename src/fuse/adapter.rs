@@ -9,7 +9,7 @@ use super::abi::start::start;
 use super::abi::waiting::{self, Signal};
 use super::abi::wire;
 use super::activity::Begun;
-use super::callers::{proc, signals};
+use super::callers::signals;
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
 use super::mount::table::{self, MountEntry};
@@ -25,6 +25,7 @@ use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty,
 use keelfs_base::limits::{
     BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_READ_BYTES_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX,
 };
+use keelfs_base::proc;
 use keelfs_fs::{AclKind, Credentials};
 use keelfs_proxy::Caller;
 use parking_lot::Mutex;

@@ -44,6 +44,7 @@ mod mount;
 mod mounted;
 mod operations;
 mod outage;
+mod released;
 mod replay;
 mod requests;
 mod respond;
@@ -56,8 +57,6 @@ pub use activity::Activity;
 #[doc(hidden)]
 pub use callers::lineage::{GUARD_NAME, LOST_GUARD_NAME};
 #[doc(hidden)]
-pub use callers::{cgroup, proc};
-#[doc(hidden)]
 pub use fencing::queue_note::ForeignNote;
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
@@ -66,6 +65,8 @@ pub use mount::origin::Origin;
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};
 pub use mount::{kernel, table};
 pub use operations::fenced::{FencedProcess, Fences};
+#[doc(hidden)]
+pub use released::{cgroup, proc};
 pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use running::Mount;

@@ -5,7 +5,7 @@
 //! overcommits memory and kills a process without warning; for that case there is only the earlier warning.
 
 use crate::fs::{Answer, Query, State};
-use crate::fuse::proc;
+use crate::proc;
 use crate::raft::Replica;
 use crate::text::size;
 use rustix::process::{Resource, getrlimit};
@@ -158,7 +158,7 @@ pub fn machine() -> Option<Limit> {
 
 /// The limit of the control group, which systemd sets.
 fn group(status: &str) -> Option<Limit> {
-    let path = crate::fuse::cgroup::of(std::process::id())?;
+    let path = crate::cgroup::of(std::process::id())?;
     let bytes = read_to_string(format!("/sys/fs/cgroup{path}/memory.max")).ok()?.trim().parse().ok()?;
     Some(Limit { what: "control group, MemoryMax=", used: kib(status, "VmRSS:")?, bytes })
 }

@@ -1,8 +1,8 @@
 //! Whether a thread looks up a name in order to create it. The kernel does not say that, but `/proc` shows the thread's
 //! system call and its memory to those who may trace it.
 
-use super::proc;
 use keelfs_base::limits::PATH_BYTES_MAX;
+use keelfs_base::proc;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;

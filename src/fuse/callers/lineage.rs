@@ -1,7 +1,7 @@
 //! A caller's process and its ancestors. They tell whether the caller relies on a lock.
 
-use super::proc;
 use super::process::{Process, Ticks};
+use keelfs_base::proc;
 
 /// The name of the process between `keelfs lock` and its command. Not `keelfs`, so that `pkill keelfs` leaves it.
 pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";

@@ -1,4 +1,4 @@
-//! Who has sent a request. The kernel names only a thread, so all else comes from `/proc`, and only through this module.
+//! Who has sent a request. The kernel names only a thread, so all else comes from [`/proc`](keelfs_base::proc).
 //!
 //! A [program](program::Program) is what a loss of changes concerns: the processes with one *SID*, and those that work
 //! for them. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session" always means the
@@ -12,8 +12,8 @@
 //!
 //! | module | tells |
 //! |---|---|
-//! | `proc` `process` | what the files in `/proc` say of one thread or process |
-//! | `cgroup` `program` `lineage` | to whom a process belongs |
+//! | `process` | what the files in `/proc` say of its process |
+//! | `program` `lineage` | to whom a process belongs |
 //! | `rights` | its groups and capabilities |
 //! | `signals` | whether it is killed or interrupted |
 //! | `threads` | whether it has left a section of the kernel |
@@ -21,11 +21,9 @@
 //! | `mounts` | what it has mounted |
 //! | `replay` | whether it is the mount's own replay process, and what that process is shown |
 
-pub mod cgroup;
 pub mod intent;
 pub mod lineage;
 pub mod mounts;
-pub mod proc;
 pub mod process;
 pub mod program;
 pub mod replay;

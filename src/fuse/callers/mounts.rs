@@ -1,7 +1,7 @@
 //! The mounts in the namespace of a caller. For a caller that cannot be seen, those of this process stand in.
 
-use super::proc;
 use crate::mount::table::{self, MountEntry};
+use keelfs_base::proc;
 use keelfs_fs::Ino;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! One process, as `/proc/<pid>/stat` shows it.
 
-use super::{cgroup, proc};
+use keelfs_base::{cgroup, proc};
 use procfs_core::process::{Stat, StatFlags};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

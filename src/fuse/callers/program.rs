@@ -9,8 +9,8 @@
 //! Decision: a cgroup is not a program. `cron.service` and many containers start independent programs for months, and a
 //! loss would refuse all the later ones. A cgroup only tells that two programs have nothing to do with each other.
 
-use super::cgroup;
 use super::process::{GENERATIONS_MAX, Process, Ticks};
+use keelfs_base::cgroup;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// These programs run a command with a new SID, and their caller waits for it.
@@ -86,7 +86,7 @@ fn employer_of(head: &Process) -> Option<Process> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::callers::proc;
+    use keelfs_base::proc;
 
     #[test]
     fn a_caller_that_cannot_be_identified_may_be_anybody() {

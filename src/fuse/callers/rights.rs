@@ -6,7 +6,7 @@
 //! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
 //! owner and group are mapped there. So root in a container may change the files of the container's users.
 
-use super::proc::{self, field, status};
+use keelfs_base::proc::{self, field, status};
 use keelfs_fs::{Attributes, Credentials, FileKind};
 
 /// The permission bits of one class of users.

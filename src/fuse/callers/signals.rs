@@ -3,7 +3,7 @@
 //!
 //! A thread that no longer exists does not count as killed, because requests of asynchronous IO can outlive it.
 
-use super::proc;
+use keelfs_base::proc;
 
 const SIGNAL_KILL: u64 = 1 << (libc::SIGKILL - 1);
 

@@ -3,7 +3,7 @@
 //! The kernel does not report that. But the thread has left the section if it has slept since, or if a tick of the clock
 //! has found it in user mode. Run time is no proof: it also grows while the host has paused a virtual processor.
 
-use super::proc;
+use keelfs_base::proc;
 use keelfs_proxy::since_boot;
 use procfs_core::process::Schedstat;
 use std::time::Duration;

@@ -15,12 +15,12 @@
 use super::loss_record::{Loss, LossRecord, Writers};
 use super::queue_note::{ForeignNote, QueueNote};
 use super::refused::RefusedProcesses;
-use crate::callers::proc;
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
 use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
 use futures_util::future::BoxFuture;
+use keelfs_base::proc;
 use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::{Harm, Ino};
 use keelfs_proxy::{Client, Programs};

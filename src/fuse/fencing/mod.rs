@@ -17,12 +17,12 @@ pub mod queue_note;
 mod refused;
 
 use crate::callers::lineage::Lineage;
-use crate::callers::proc;
 use crate::callers::process::{Process, Ticks};
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::kernel_cache::refresher::Refresher;
 use crate::locks::{LockTable, Requester};
 use holders::{Holders, LocalHolder};
+use keelfs_base::proc;
 use keelfs_fs::{Harm, Ino, LockOwner, SessionId};
 use keelfs_proxy::Proxy;
 use losses::Losses;

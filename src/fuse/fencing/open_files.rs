@@ -6,8 +6,8 @@
 
 use super::holders::LocalHolder;
 use crate::callers::lineage::Lineage;
-use crate::callers::proc;
 use crate::callers::process::{Process, Ticks};
+use keelfs_base::proc;
 use keelfs_fs::{Ino, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};

@@ -4,7 +4,7 @@
 //! note must end with the programs, also where `/run` is on a disk. A mount locks its note: after a lazy unmount, it may
 //! still run beside its successor.
 
-use crate::callers::proc::boot_id;
+use keelfs_base::proc::boot_id;
 use rustix::process::geteuid;
 use serde::Serialize;
 use std::fs::{DirBuilder, File};

@@ -7,7 +7,7 @@
 //! It reaches the file through a descriptor of the caller, in `/proc`. A path would need the locks of directories,
 //! which a waiting caller may hold.
 
-use crate::callers::proc;
+use keelfs_base::proc;
 use keelfs_fs::Ino;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags};
 use std::os::fd::{AsFd, OwnedFd};

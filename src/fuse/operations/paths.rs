@@ -2,10 +2,10 @@
 
 use super::call::Call;
 use super::xattrs::lists_acl;
-use crate::callers::proc;
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::kernel_cache::names::{CachedName, CachedNames, GrantId};
 use fuser::Errno;
+use keelfs_base::proc;
 use keelfs_fs::{Attributes, FileKind, Ino, Location, Query};
 use keelfs_proxy::ask;
 use std::time::Instant;

@@ -3,8 +3,8 @@
 use super::mount_table::{Device, Table};
 use super::workloads;
 use crate::fuse::table::MountInfo;
-use crate::fuse::{cgroup, proc};
 use crate::machine::process::children::{Daemon, Service};
+use crate::{cgroup, proc};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

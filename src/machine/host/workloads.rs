@@ -10,11 +10,11 @@
 
 use super::containers;
 use super::mount_table::{Device, Table};
+use crate::cgroup::{self, container_id};
 use crate::fs::{Ino, SNAPSHOTS_NAME};
-use crate::fuse::cgroup::{self, container_id};
-use crate::fuse::proc;
 use crate::fuse::table::MountInfo;
 use crate::machine::process::children::{Daemon, Service};
+use crate::proc;
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};

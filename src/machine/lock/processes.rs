@@ -1,6 +1,6 @@
 //! The descendants of this process, as `/proc` shows them.
 
-use crate::fuse::proc;
+use crate::proc;
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};

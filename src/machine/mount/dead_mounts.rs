@@ -9,10 +9,10 @@
 
 use super::overlap::announced_devices;
 use super::probe::{self, Health};
-use crate::fuse::proc;
 use crate::fuse::table::{MountEntry, mounted_at, parse_device};
 use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Use};
+use crate::proc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -11,8 +11,8 @@
 //! compared by device and inode, and paths only with processes in our mount namespace.
 
 use crate::client::KEYS_VARIABLE;
-use crate::fuse::proc;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::proc;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};

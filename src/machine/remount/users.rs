@@ -4,7 +4,6 @@
 //! other service may hold logins or jobs, as those of sshd and cron do.
 
 use super::mounts::Mounts;
-use crate::fuse::proc;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::containers::must_keep_running;
@@ -13,6 +12,7 @@ use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::host::mount_users::{self, MountUser};
 use crate::machine::host::swarm;
 use crate::machine::host::units::{self, Unit};
+use crate::proc;
 use std::time::{Duration, Instant};
 
 /// How long all services may take to stop, or to start. Each has its own limit too.

@@ -1,7 +1,7 @@
 //! What all exporters report about their process, under the same names. A value that cannot be read is 0.
 
 use super::text::Writer;
-use crate::fuse::proc;
+use crate::proc;
 use crate::telemetry::{lines, stalls};
 use procfs_core::FromRead;
 use procfs_core::process::Stat;

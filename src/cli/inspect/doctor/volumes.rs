@@ -2,11 +2,11 @@
 //! local directory under a mount.
 
 use super::finding::{Check, Finding};
-use crate::fuse::proc;
 use crate::machine::host::engines::Engine;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::{Search, replaced_devices};
 use crate::machine::mount::probe::{self, Health};
+use crate::proc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 

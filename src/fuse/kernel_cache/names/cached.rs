@@ -2,10 +2,10 @@
 
 use super::grants::{CachedName, GrantId, NameGrants, Requester};
 use super::policy::Policy;
-use crate::callers::proc;
 use crate::callers::threads::{Awake, Progress};
 use crate::kernel_cache::inode::Caller;
 use crate::kernel_cache::times::LATE_TIME;
+use keelfs_base::proc;
 use keelfs_base::timing::STALLED_THREAD_TIME;
 use keelfs_fs::{Ino, Object};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};

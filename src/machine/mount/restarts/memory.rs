@@ -3,7 +3,7 @@
 use super::rules::Record;
 use super::subject::Key;
 use crate::durable;
-use crate::fuse::proc;
+use crate::proc;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;

@@ -4,8 +4,8 @@ use procfs_core::FromRead;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-/// Whether `/proc` belongs to the pid namespace of this process. Requests name their threads in that namespace.
-pub(crate) fn is_own() -> bool {
+/// Whether `/proc` belongs to the pid namespace of this process. FUSE requests name their threads in that namespace.
+pub fn is_own() -> bool {
     static IS_OWN: LazyLock<bool> = LazyLock::new(|| {
         std::fs::read_link("/proc/self").is_ok_and(|pid| pid.as_os_str() == std::process::id().to_string().as_str())
     });
@@ -13,23 +13,23 @@ pub(crate) fn is_own() -> bool {
 }
 
 /// `None`: the file would be that of another thread.
-pub(crate) fn path(tid: u32, file: &str) -> Option<PathBuf> {
+pub fn path(tid: u32, file: &str) -> Option<PathBuf> {
     is_own().then(|| format!("/proc/{tid}/{file}").into())
 }
 
 /// `None`: the thread has ended, or is hidden from this process.
-pub(crate) fn read(tid: u32, file: &str) -> Option<String> {
+pub fn read(tid: u32, file: &str) -> Option<String> {
     // The name of a thread is bytes: the kernel may have cut it within a character.
     let bytes = std::fs::read(path(tid, file)?).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// As [`read`], with a parser of the crate procfs.
-pub(crate) fn parse<T: FromRead>(tid: u32, file: &str) -> Option<T> {
+pub fn parse<T: FromRead>(tid: u32, file: &str) -> Option<T> {
     T::from_read(read(tid, file)?.as_bytes()).ok()
 }
 
-pub(crate) fn status(tid: u32) -> Option<String> {
+pub fn status(tid: u32) -> Option<String> {
     read(tid, "status")
 }
 
@@ -42,12 +42,12 @@ pub fn field<'a>(status: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// The first number after this key in the status of a thread.
-pub(crate) fn number(tid: u32, key: &str) -> Option<u32> {
+pub fn number(tid: u32, key: &str) -> Option<u32> {
     field(&status(tid)?, key)?.split_whitespace().next()?.parse().ok()
 }
 
 /// `None`: the process has ended, or is about to.
-pub(crate) fn living_name(tid: u32) -> Option<String> {
+pub fn living_name(tid: u32) -> Option<String> {
     let status = status(tid)?;
     // A process gives up its memory first.
     field(&status, "VmSize:")?;
@@ -55,35 +55,35 @@ pub(crate) fn living_name(tid: u32) -> Option<String> {
 }
 
 /// In a container, process 1 may be any program.
-pub(crate) fn is_service_manager(tid: u32) -> bool {
+pub fn is_service_manager(tid: u32) -> bool {
     tid == 1 && matches!(living_name(tid).as_deref(), Some("systemd" | "init"))
 }
 
 /// Whether the thread is ending, and only closes its files.
-pub(crate) fn is_exiting(tid: u32) -> bool {
+pub fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| field(&status, "VmSize:").is_none())
 }
 
 /// `false` also if the thread is hidden from this process.
-pub(crate) fn is_only_thread(tid: u32) -> bool {
+pub fn is_only_thread(tid: u32) -> bool {
     // The directory has two links, and one for each thread. Reading the status would take several times as long.
     path(tid, "task").is_some_and(|threads| rustix::fs::stat(threads).is_ok_and(|found| found.st_nlink == 3))
 }
 
 /// Whether all threads of a process are exiting, or have ended.
-pub(crate) fn is_ending(pid: u32) -> bool {
+pub fn is_ending(pid: u32) -> bool {
     let Some(Ok(threads)) = path(pid, "task").map(std::fs::read_dir) else { return has_ended(pid) };
     numbers_in(threads).all(|tid| is_exiting(tid) || has_ended(tid))
 }
 
 /// Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
-pub(crate) fn has_ended(tid: u32) -> bool {
+pub fn has_ended(tid: u32) -> bool {
     // SAFETY: the call takes only a number.
     tid != 0 && unsafe { libc::getsid(tid as libc::pid_t) } < 0
 }
 
 /// The SID of a thread; 0: unknown.
-pub(crate) fn sid_of(tid: u32) -> u32 {
+pub fn sid_of(tid: u32) -> u32 {
     if tid == 0 {
         return 0;
     }
@@ -93,14 +93,14 @@ pub(crate) fn sid_of(tid: u32) -> u32 {
 }
 
 /// The id of a thread's process.
-pub(crate) fn process_of(tid: u32) -> Option<u32> {
+pub fn process_of(tid: u32) -> Option<u32> {
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
     let is_main_thread = tid == 0 || unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
 }
 
 /// A link for each open file of a thread. Empty if this process may not list them.
-pub(crate) fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
+pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
     path(tid, "fd").into_iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path())
 }
 

@@ -30,7 +30,7 @@ pub fn container_id(name: &str) -> Option<&str> {
 
 /// Whether the path is that of a service or a container, and not that of a login or of the whole machine. Rootless
 /// containers are in the slice of their user.
-pub(crate) fn is_service(path: &str) -> bool {
+pub fn is_service(path: &str) -> bool {
     let is_container = path.split('/').any(|name| container_id(name).is_some());
     is_container || (path != "/" && !path.contains("/user.slice/"))
 }
