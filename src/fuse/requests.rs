@@ -1,8 +1,15 @@
-//! One handler for each request of the kernel. It converts the arguments and starts a task ([`Adapter::run`]), which
-//! replies.
+//! Where a system call arrives: fuser reads each request of the kernel from `/dev/fuse`, and calls its handler here.
 //!
-//! The tasks run in no particular order. Where the order matters (writes through one handle, names in one directory),
-//! the kernel sends a request only after the reply to the previous one.
+//! A handler only converts the arguments, and starts a task ([`Adapter::run`]). The task runs an
+//! [operation](crate::operations), and replies with its result. For example, `rm note` arrives in `unlink`, whose task
+//! runs [`Call::remove`], which sends the command `Unlink` to the cluster.
+//!
+//! Invariants:
+//!
+//! * Only the tasks talk to the cluster, so a slow request does not delay other programs. A handler waits only while
+//!   the mount has too many requests in flight.
+//! * The tasks run in no particular order. Where the order matters (writes through one handle, names in one directory),
+//!   the kernel sends a request only after the reply to the previous one.
 
 use super::abi::translate::{self, CreateMode};
 use super::adapter::Adapter;

@@ -1,9 +1,15 @@
 //! What the leader proposes on its own: expiries and ends of sessions that are due, and ticks.
 //!
-//! The leader selects what is due by the cluster time that a proposal would get now. When the entry is applied, its own
-//! stamp decides again. So a deadline may take effect up to one poll interval late, but never early. Ticks advance
-//! cluster time in an idle cluster: a new leader continues from the last entry, so without ticks each change of leader
-//! would extend all deadlines.
+//! The state machine has no clock, so a deadline takes effect only through an entry. For example, a file's deadline is
+//! 130 s of cluster time. At its next check after that time, [`run`] proposes `Expire { ino, deadline }`. Every node
+//! applies that entry, and removes the file unless the file was renewed meanwhile (`fs/commands/expiry.rs`).
+//!
+//! Invariants:
+//!
+//! * This module only proposes. It selects what is due by the cluster time that a proposal would get now, and the
+//!   entry's own stamp decides again. So a deadline may take effect up to one poll interval late, but never early.
+//! * While there is a deadline, ticks advance cluster time in an idle cluster. A new leader continues from the last
+//!   entry, so without ticks each change of leader would extend all deadlines.
 //!
 //! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while
 //! cluster time may continue at a leader that stays. So sessions are ended only after entries were committed for

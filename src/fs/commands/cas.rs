@@ -1,7 +1,16 @@
-//! Replacement of whole files with a precondition on the version: `user.keelfs.cas`, `write` and `cas` of the CLI, and
-//! cs733.
+//! Compare-and-swap: replacing the whole content of a file, if the file still has the version that the writer has seen.
 //!
-//! Check and replacement are one command, so exactly one of several writers that saw the same version succeeds.
+//! The version of a file is the index of the last entry that changed its content. For example, two writers have read
+//! version 41, and each sends `Replace { expected: 41, .. }`. The log orders them as the entries 42 and 43. Entry 42
+//! replaces the content, and makes the version 42. Entry 43 is refused with `VersionMismatch`, which a mount reports as
+//! `EBUSY`. `user.keelfs.cas` names the file by inode ([`State::replace`]); the CLI, the library and cs733 name it by
+//! directory and name ([`State::put`]).
+//!
+//! Invariants:
+//!
+//! * Check and replacement are one command, so exactly one of several writers that saw the same version succeeds.
+//! * A version never returns, even if the old content does: no index is used twice.
+//! * No file has version 0. Expecting 0 means "only if the file does not exist".
 
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::totals::Total;

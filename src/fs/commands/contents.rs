@@ -1,8 +1,18 @@
 //! File contents: extents, which refer to data in the bodies of log entries.
 //!
-//! The data of a write stays where the log stored it; the file only gets an extent that refers to it. An overwrite
-//! removes the covered range from older extents. A range without an extent is a hole and reads as zeros. Truncation
-//! removes extents at once, so that the range reads as zeros if the file grows again.
+//! The data of a write stays where the log stored it; the file only gets an extent that refers to it. For example,
+//! entry 41 writes 12 bytes at offset 0, and entry 42 writes 4 bytes at offset 4. The file then has three extents:
+//!
+//! ```text
+//! bytes of the file   0..4             4..8             8..12
+//! are in the body of  entry 41, 0..4   entry 42, 0..4   entry 41, 8..12
+//! ```
+//!
+//! Invariants:
+//!
+//! * The extents of a file never overlap: a write first removes its range from older extents.
+//! * A range without an extent is a hole, and reads as zeros.
+//! * No extent ends beyond the size: truncation removes extents at once, so a file that grows again shows no old data.
 //!
 //! Deliberately absent: the data. Nothing here reads a body.
 

@@ -1,4 +1,8 @@
-//! Deadlines and ephemeral files.
+//! Deadlines and ephemeral files: removing a file when its time has come.
+//!
+//! `SetExpiry` stores a deadline in the inode. When the deadline has passed, the leader proposes `Expire`
+//! (`node/expiry.rs`), and [`State::expire`] checks again. For example, the leader proposes the expiry of a file whose
+//! deadline was 130 s, but a renewal enters the log first. `Expire` then finds another deadline, and does nothing.
 //!
 //! Deliberately absent: a clock. Deadlines are compared with cluster time, and only during apply.
 //!

@@ -1,10 +1,18 @@
 //! Directories: creating, linking and removing names.
 //!
+//! A name is a dentry, which maps a directory and a name to an inode. For example, a file has the names `a` and `b`.
+//! `Unlink` of `a` removes one dentry, and lowers the link count to 1. `Unlink` of `b` makes the inode an
+//! [orphan](super::orphans), which is deleted with its extents when no session has it open.
+//!
 //! The rules are those of POSIX.1-2017 (`open`, `mkdir`, `mknod`, `symlink`, `link`, `unlink`, `rmdir`). Where POSIX
 //! leaves a choice, they are those of Linux: `unlink` refuses directories, and new inodes inherit the group of a
-//! directory with the setgid bit. Access is not checked here; the kernel of the calling machine has done that.
+//! directory with the setgid bit. Access is not checked here; the calling machine has done that.
 //!
-//! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
+//! Invariants:
+//!
+//! * The link count of a file is the number of its names. A directory has at most one name.
+//! * A removal that expects an inode is refused as `Raced` if the name refers to another inode.
+//! * A name that is replaced keeps its cookie, its position in listings. So a concurrent listing shows it exactly once.
 
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::state::records::Dentry;

@@ -1,8 +1,14 @@
-//! File contents: read, write, allocate, seek, copy.
+//! File contents on a mount: read, write, allocate, seek, copy.
 //!
-//! A write with `O_APPEND` becomes an `Append` command, whose offset is determined when it is applied: the offset that
-//! the kernel sends is only the size that this mount last saw. Pages of a shared mapping are never appended, whatever
-//! handle the kernel writes them back with.
+//! A read becomes a query, and a change becomes a command. For example, `pwrite(fd, "hello", 5, 100)` becomes
+//! `Write { ino, offset: 100, length: 5 }`, with `hello` as its body.
+//!
+//! Invariants:
+//!
+//! * Without write-behind, a write returns only after the cluster has committed and applied its command.
+//! * A write with `O_APPEND` becomes an `Append` command, whose offset is determined when it is applied. The offset
+//!   that the kernel sends is only the size that this mount last saw, and another mount may have appended since.
+//! * Pages of a shared mapping are never appended, whatever handle the kernel writes them back with.
 
 use super::call::{Call, typed};
 use super::fencing::PagesError;

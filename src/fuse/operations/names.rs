@@ -1,10 +1,16 @@
-//! Names: lookup, create, remove, rename, link.
+//! Names on a mount: lookup, create, remove, rename, link.
 //!
-//! A command that removes or replaces a name contains the inode that was seen at the name. So a retry cannot remove a
-//! newer file of the same name. The inode comes from the nearest state, which may be stale. If it was wrong, the
-//! cluster refuses the command as `Raced`; only then the name is looked up linearizably and the command sent again. A
-//! name that the nearest state does not have is looked up linearizably at once, because another mount may just have
-//! created it.
+//! In a sticky directory, the right to remove a name depends on the file at the name, and other mounts may replace that
+//! file at any time. For example, `rm note` finds inode 7, and sends `Unlink { name: "note", expected: Some(7), .. }`.
+//! If another mount has meanwhile renamed inode 8 to `note`, the cluster refuses the command as `Raced`. The mount then
+//! looks up the name again, checks the caller's right against inode 8, and sends a new command.
+//!
+//! Invariants:
+//!
+//! * A command that removes or replaces a name contains the inode that was seen at the name, so it affects no other.
+//! * The first lookup uses the nearest state, which may be stale. Only after `Raced` is the lookup linearizable.
+//! * No error rests on a stale lookup that found nothing: another mount may just have created the name, so the name is
+//!   looked up linearizably at once.
 
 use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};

@@ -1,14 +1,18 @@
-//! Extended attributes and the targets of symbolic links.
+//! Extended attributes on a mount, and the targets of symbolic links. Compare-and-swap and expiry begin here.
 //!
-//! `user.*`, `trusted.*` and `security.*` are stored; `user.keelfs.*` (alias `keelfs.*`) are computed. Other names are
-//! refused with `EOPNOTSUPP`, because a stored `system.*` attribute would have no effect.
+//! The names `user.keelfs.*` (alias `keelfs.*`) are not stored: reading one computes a value, and setting one sends the
+//! command that [`syntax::set_attribute`] makes of it. For example, setting `user.keelfs.cas` to `41\nhello` sends
+//! `Replace { expected: 41, .. }` with the body `hello`, and setting `user.keelfs.ttl` to `30s` sends `SetExpiry`.
 //!
-//! Setting `security.*` needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for file capabilities. On a machine with a security
-//! module (SELinux, IMA), the module may refuse its own names. Elsewhere these attributes are plain data, as on a local
-//! disk.
+//! Invariants:
 //!
-//! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether
-//! they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
+//! * Only the state machine lets a swap succeed. The mount may refuse a swap that has already lost, to save an entry.
+//! * Other names in `user.*`, `trusted.*` and `security.*` are stored. The rest is refused with `EOPNOTSUPP`, because a
+//!   stored `system.*` attribute would have no effect.
+//! * `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether
+//!   they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
+//! * Setting `security.*` needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for file capabilities. A security module (SELinux,
+//!   IMA) may refuse its own names. Without a module, these attributes are plain data, as on a local disk.
 
 use super::call::Call;
 use crate::abi::errno::{Kind, of_failure, of_refusal};

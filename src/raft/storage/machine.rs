@@ -1,13 +1,16 @@
 //! openraft's state machine over [`State`]: apply entries in order, publish the state, reply.
 //!
-//! The state is only in memory. Durable are the log, and from time to time a snapshot of the whole state at one index.
-//! A start loads the newest snapshot and replays the later entries, without their bodies.
+//! On every node, openraft passes the committed entries to `apply`. For example, entry 42 contains a `Write`:
+//! `apply_entry` calls [`State::apply`] with the command, the leader's stamp and the length of the body. Then the new
+//! state is published to queries, and the leader replies to the proposer of entry 42.
 //!
-//! Decision: a batch is published before its proposers get their replies, so a client that has a reply finds its effect
-//! in the published state. Cost: the first entry of a batch waits for the last one, some microseconds for each.
+//! Invariants:
 //!
-//! A committed entry waits here until everyone who answers from memory has heard of it
-//! ([`leases`](crate::leases)).
+//! * The state is only in memory. The log is durable, and so is an occasional snapshot of the whole state at one index.
+//!   A start loads the newest snapshot and replays the later entries, without their bodies.
+//! * A committed entry waits here until everyone who answers from memory has heard of it ([`leases`](crate::leases)).
+//! * A batch is published before its proposers get their replies, so a client that has a reply finds its effect in the
+//!   published state. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 
 use super::snapshot::{self, Received, SnapshotData};
 use crate::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
