@@ -1,7 +1,10 @@
 //! Encoding and decoding of values. The only user of bincode.
 //!
-//! Callers store a format version beside each value (in a record, frame or snapshot). Decoding uses at most
-//! [`VALUE_BYTES_MAX`] of memory and fails on trailing bytes.
+//! Callers store a format version beside each value (in a record, frame or snapshot). Decoding fails on trailing bytes,
+//! and after [`VALUE_BYTES_MAX`] of decoded numbers and strings. That limit is fixed: it does not shrink with the
+//! input, and the collections that hold the values can take more memory.
+//!
+//! bincode is no longer maintained. Its version is pinned, and fixtures hold the bytes that a successor must keep.
 
 use serde::{Serialize, de::DeserializeOwned};
 
