@@ -1,6 +1,6 @@
 //! Where a system call arrives: fuser reads each request of the kernel from `/dev/fuse`, and calls its handler here.
 //!
-//! A handler only converts the arguments, and starts a task ([`Adapter::run`]). The task runs an
+//! Most handlers only convert the arguments, and start a task ([`Adapter::run`]). The task runs an
 //! [operation](crate::operations), and replies with its result. For example, `rm note` arrives in `unlink`, whose task
 //! runs [`Call::remove`], which sends the command `Unlink` to the cluster.
 //!
@@ -8,8 +8,8 @@
 //!
 //! * Only the tasks talk to the cluster, so a slow request does not delay other programs. A handler waits only while
 //!   the mount has too many requests in flight.
-//! * The tasks run in no particular order. Where the order matters (writes through one handle, names in one directory),
-//!   the kernel sends a request only after the reply to the previous one.
+//! * The tasks run in no particular order. A thread's calls keep their order, because each waits for its reply. The
+//!   log orders the calls that overlap.
 
 use super::abi::translate::{self, CreateMode};
 use super::adapter::Adapter;

@@ -7,18 +7,23 @@
 //! Invariants:
 //!
 //! * This module only proposes. It selects what is due by the cluster time that a proposal would get now, and the
-//!   entry's own stamp decides again. So a deadline may take effect up to one poll interval late, but never early.
-//! * While there is a deadline, ticks advance cluster time in an idle cluster. A new leader continues from the last
-//!   entry, so without ticks each change of leader would extend all deadlines.
+//!   entry's own stamp decides again. So a deadline never takes effect before its cluster time. Usually it takes effect
+//!   within one poll interval; a failover or a delegation of the file adds to that.
+//! * While there is a deadline, an idle cluster gets ticks: entries that only advance cluster time. A new leader
+//!   continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//!
+//! # Sessions
+//!
+//! A session has a deadline too, which its client renews with each sign of life.
 //!
 //! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while
-//! cluster time may continue at a leader that stays. So sessions are ended only after entries were committed for
-//! [`ALL_RENEWED_TIME`] without a break, or for the lifetime that the session has chosen.
+//! cluster time may continue at a leader that stays. So a session is ended only after entries were committed without a
+//! break for [`ALL_RENEWED_TIME`], or for the session's own lifetime if its client has chosen one.
 //! Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
-//! The programs of a mount lose locks and changes with its session. So that session lives for [`COURTESY_NS`], unless
-//! somebody needs what it has. Cost: files that are deleted meanwhile keep their space, so there is no courtesy on full
-//! disks.
+//! When the session of a mount ends, the mount's programs lose their locks and queued changes. So that session gets
+//! courtesy: it lives for [`COURTESY_NS`], unless another client needs what it holds. Cost: files that are deleted
+//! meanwhile keep their space, so there is no courtesy on full disks.
 //!
 //! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
 //! that: each client then has the full lifetime of a session to return.

@@ -1,15 +1,15 @@
 //! Compare-and-swap: replacing the whole content of a file, if the file still has the version that the writer has seen.
 //!
-//! The version of a file is the index of the last entry that changed its content. For example, two writers have read
+//! A version is a log index: each write gives the file the index of its entry. For example, two writers have read
 //! version 41, and each sends `Replace { expected: 41, .. }`. The log orders them as the entries 42 and 43. Entry 42
 //! replaces the content, and makes the version 42. Entry 43 is refused with `VersionMismatch`, which a mount reports as
-//! `EBUSY`. `user.keelfs.cas` names the file by inode ([`State::replace`]); the CLI, the library and cs733 name it by
+//! `EBUSY`. `user.keelfs.cas` names the file by inode ([`State::replace`]). Clients without a mount name the file by
 //! directory and name ([`State::put`]).
 //!
 //! Invariants:
 //!
-//! * Check and replacement are one command, so exactly one of several writers that saw the same version succeeds.
-//! * A version never returns, even if the old content does: no index is used twice.
+//! * Check and replacement are one command, so at most one of several writers that saw the same version succeeds.
+//! * Each change of the content gives a new version, even if an earlier content returns.
 //! * No file has version 0. Expecting 0 means "only if the file does not exist".
 
 use crate::state::inode::{Inode, InodeKind};

@@ -1,20 +1,19 @@
-//! Deadlines and ephemeral files: removing a file when its time has come.
+//! Removing a file at its deadline, or, if the file is ephemeral, at the end of its session.
 //!
 //! `SetExpiry` stores a deadline in the inode. When the deadline has passed, the leader proposes `Expire`
 //! (`node/expiry.rs`), and [`State::expire`] checks again. For example, the leader proposes the expiry of a file whose
 //! deadline was 130 s, but a renewal enters the log first. `Expire` then finds another deadline, and does nothing.
 //!
-//! Deliberately absent: a clock. Deadlines are compared with cluster time, and only during apply.
+//! Invariants:
 //!
-//! Decision: a file expires at a log entry, not at an instant, because all replicas must agree when it last existed.
-//! Cost: it may outlive its deadline by one tick and one commit. It never expires early.
+//! * A file expires at a log entry, not at an instant, because all replicas must agree when it last existed. Only the
+//!   cluster time in that entry decides, and no clock. So a file outlives its deadline until that entry is committed.
+//! * The deadline belongs to the inode. All names are removed together, and a file that is open becomes an orphan.
+//! * A directory does not expire until it is empty, and a temporary file does not expire until it is unlocked.
 //!
-//! Decision: the deadline belongs to the inode. All names are removed together, and a file that is open becomes an
-//! orphan. The deadline of a directory with entries is suspended until the directory is empty.
-//!
-//! Decision: a wall time (`expires`) is converted to cluster time once, by the unadjusted clock of the leader, and is
-//! converted back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it
-//! may stay ahead under leaders with correct clocks, so a file could expire early.
+//! Decision: a date (`user.keelfs.expires`) is converted to cluster time once, by the leader's clock as the entry
+//! carries it, and is converted back by the same clock. The time that files get as their mtime is unsuitable: after a
+//! leader whose clock was ahead, that time may stay ahead under correct leaders, so a file could expire early.
 
 use crate::state::inode::Inode;
 use crate::state::scoped::Scoped;

@@ -12,7 +12,7 @@
 //!
 //! * The link count of a file is the number of its names. A directory has at most one name.
 //! * A removal that expects an inode is refused as `Raced` if the name refers to another inode.
-//! * A name that is replaced keeps its cookie, its position in listings. So a concurrent listing shows it exactly once.
+//! * A replaced name keeps its cookie (its position in listings), so a concurrent listing shows the name exactly once.
 
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::state::records::Dentry;

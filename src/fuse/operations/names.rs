@@ -8,9 +8,9 @@
 //! Invariants:
 //!
 //! * A command that removes or replaces a name contains the inode that was seen at the name, so it affects no other.
-//! * The first lookup uses the nearest state, which may be stale. Only after `Raced` is the lookup linearizable.
-//! * No error rests on a stale lookup that found nothing: another mount may just have created the name, so the name is
-//!   looked up linearizably at once.
+//! * That inode may come from a stale state, because the cluster checks it. After `Raced`, the lookup is linearizable.
+//! * A stale state never causes `ENOENT`. Another mount may just have created the name, so a name that the stale state
+//!   lacks is looked up linearizably.
 
 use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};

@@ -1,7 +1,7 @@
 //! Extended attributes on a mount, and the targets of symbolic links. Compare-and-swap and expiry begin here.
 //!
-//! The names `user.keelfs.*` (alias `keelfs.*`) are not stored: reading one computes a value, and setting one sends the
-//! command that [`syntax::set_attribute`] makes of it. For example, setting `user.keelfs.cas` to `41\nhello` sends
+//! The names `user.keelfs.*` (alias `keelfs.*`) are not stored. Their values are computed, and most settings become a
+//! command ([`syntax::set_attribute`]). For example, setting `user.keelfs.cas` to `41\nhello` sends
 //! `Replace { expected: 41, .. }` with the body `hello`, and setting `user.keelfs.ttl` to `30s` sends `SetExpiry`.
 //!
 //! Invariants:

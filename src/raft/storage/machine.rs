@@ -6,11 +6,11 @@
 //!
 //! Invariants:
 //!
-//! * The state is only in memory. The log is durable, and so is an occasional snapshot of the whole state at one index.
-//!   A start loads the newest snapshot and replays the later entries, without their bodies.
-//! * A committed entry waits here until everyone who answers from memory has heard of it ([`leases`](crate::leases)).
-//! * A batch is published before its proposers get their replies, so a client that has a reply finds its effect in the
-//!   published state. Cost: the first entry of a batch waits for the last one, some microseconds for each.
+//! * The state is only in memory. The log is durable, and so is an occasional Raft snapshot: the state at one index.
+//!   A start loads the newest Raft snapshot and replays the later entries, without their bodies.
+//! * A committed entry waits here until each node and mount with a [lease](crate::leases) has heard of the entry.
+//! * Entries are applied in batches. A batch is published before its proposers get their replies, so a client that has
+//!   a reply finds its effect. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 
 use super::snapshot::{self, Received, SnapshotData};
 use crate::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
