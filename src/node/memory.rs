@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// Approximate memory for each file, and for a node without files.
-const FILE_BYTES: u64 = 512;
-const BASE_BYTES: u64 = 256 << 20;
-/// How many times larger a state is in memory than as a snapshot, approximately.
-const SNAPSHOT_TIMES: u64 = 5;
+/// The memory to plan for each file (docs/performance.md), and for a node without files (docs/machines.md).
+const FILE_BYTES: u64 = 940;
+const BASE_BYTES: u64 = 300 << 20;
+/// How many times larger a state is in memory than as a snapshot, where a small file takes about 90 bytes.
+const SNAPSHOT_TIMES: u64 = 10;
 const MIB: u64 = 1 << 20;
 
 /// The memory that this node needs. 0: unknown, or this process is not a node.
