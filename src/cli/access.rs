@@ -68,7 +68,11 @@ fn ask(
             ErrorKind::TimedOut | ErrorKind::NotConnected => Exit::Unavailable,
             _ => Exit::Failed,
         };
-        let advice = format!("to bypass the mount, give the path in the tree, {}", shell_word(path.as_ref()));
+        // A path in the tree does not choose the mount's cluster.
+        let advice = format!(
+            "to bypass the mount, give the path in the tree, {}; if you have several clusters, also give --node",
+            shell_word(path.as_ref())
+        );
         Err(ExitError::new(exit, format!("cannot change {shown} through its mount: {}; {advice}", plain(&why))))
     })
 }

@@ -13,10 +13,13 @@ use rustix::fs::Statx;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 const OTHER_WAY: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
+/// This advises no path, because `DIR` in `DIR/.snapshots` may have been renamed since the snapshot was taken.
+const IN_SNAPSHOT: &str =
+    "it is in a snapshot; read or copy it with cat(1), ls(1) or cp(1), or see `keelfs snapshot --help`";
 
 pub async fn path(args: &RemoteArgs, given: &GivenPath) -> ExitResult<(Remote, TreePath)> {
     let (remote, mut paths) = all(args, [given]).await?;
@@ -84,25 +87,15 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
         // The top of a scope always has the number of the root.
         let is_same = |ino: Ino| [ino.0, Ino::ROOT.0].contains(&found.directory_ino) || ino == Ino::ROOT;
         if !paths::inode(&remote.tree().await?, &directory).await?.is_some_and(is_same) {
-            let moved = || format!("it or its directory was moved, removed or replaced; {OTHER_WAY}");
-            let why = in_snapshot(&path).unwrap_or_else(moved);
+            let why = if path.as_ref().iter().any(|name| name.as_bytes() == SNAPSHOTS_NAME) {
+                IN_SNAPSHOT.into()
+            } else {
+                format!("it or its directory was moved, removed or replaced; {OTHER_WAY}")
+            };
             return Err(error(Exit::NotFound, typed, &why));
         }
     }
     Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
-}
-
-/// The advice for a path below `.snapshots/NAME`, which only mounts have.
-fn in_snapshot(path: &TreePath) -> Option<String> {
-    let mut names = path.as_ref().iter();
-    let mut live: PathBuf = names.by_ref().take_while(|name| name.as_bytes() != SNAPSHOTS_NAME).collect();
-    let snapshot = shell_word(names.next()?.as_ref());
-    live.extend(names);
-    let live = shell_word(&live);
-    Some(format!(
-        "it is in a snapshot; give `{live} --snapshot {snapshot}` to read, ls or backup, or run `keelfs snapshot \
-         restore {snapshot} {live}`"
-    ))
 }
 
 /// For subcommands that follow a final link. Outside its mount, a link leads elsewhere than in the tree.
@@ -156,6 +149,7 @@ pub async fn check_target(
     remote: &Remote,
     (given_from, from): (&GivenPath, &TreePath),
     given_to: &GivenPath,
+    way_out: &str,
 ) -> ExitResult {
     let GivenPath::Tree(to) = given_to else { return Ok(()) };
     if through_mount(remote, given_from, from).await?.is_none()
@@ -165,8 +159,8 @@ pub async fn check_target(
         return Ok(());
     }
     let why = format!(
-        "it is a directory of this machine, but not of the tree; to leave the cluster, use mv(1) or `keelfs cp`; to \
-         stay in the tree, give the source as {}",
+        "it is a directory of this machine, but not of the tree; to leave the cluster, {way_out}; to stay in the \
+         tree, give the source as {}",
         shell_word(from.as_ref())
     );
     Err(error(Exit::NotFound, to.as_ref(), &why))

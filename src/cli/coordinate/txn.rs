@@ -80,7 +80,7 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
         TxnItem::Rename((given_from, from), (given_to, to)) => {
-            resolve::check_target(remote, (given_from, from), given_to).await?;
+            resolve::check_target(remote, (given_from, from), given_to, "use mv(1)").await?;
             access::check_moved(remote, given_from, from, to).await?;
             access::check(remote, given_to, to, Change::Unlink).await
         }

@@ -67,7 +67,7 @@ async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath
 /// `keelfs mv`
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
-    Box::pin(resolve::check_target(&remote, (&args.from, &paths[0]), &args.to)).await?;
+    Box::pin(resolve::check_target(&remote, (&args.from, &paths[0]), &args.to, "use mv(1)")).await?;
     let from = &paths[0];
     let named = &paths[1];
     let rename = async |client: &Client| {

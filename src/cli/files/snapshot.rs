@@ -39,7 +39,8 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     if let Restore(args) = &subcommand {
         Box::pin(resolve::check_link(&remote, &args.path, &paths[0])).await?;
         if let Some(to) = &args.to {
-            Box::pin(resolve::check_target(&remote, (&args.path, &paths[0]), to)).await?;
+            let way_out = "copy from the directory .snapshots with cp(1)";
+            Box::pin(resolve::check_target(&remote, (&args.path, &paths[0]), to, way_out)).await?;
         }
         if !args.dry_run {
             let (given, path) = args.to.as_ref().zip(paths.get(1)).unwrap_or((&args.path, &paths[0]));

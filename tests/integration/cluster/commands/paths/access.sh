@@ -56,6 +56,7 @@ END
 mount --bind -o ro mnt1 ro
 mounts+=("$top/ro")
 refuses_all 'read-only' env -C ro keelfs
+refused 'the path in the tree, /f; if you have several clusters, also give --node' keelfs rm ro/f
 
 chmod 755 .
 chmod 644 d.tar

@@ -6,10 +6,13 @@ echo old >mnt1/site/f
 keelfs snapshot create s1
 echo new >mnt1/site/f
 
-# shellcheck disable=SC2016 # the message has backticks
-refused '`/site/f --snapshot s1`' keelfs read mnt1/site/.snapshots/s1/f
-is old keelfs read /site/f --snapshot s1
-refused '/site --snapshot s1' keelfs ls mnt1/site/.snapshots/s1
+# No command is advised: a restore is not what rm asks for, and a renamed directory has another path in the snapshot.
+for command in 'read mnt1/site/.snapshots/s1/f' 'ls mnt1/site/.snapshots/s1' 'rm -r mnt1/.snapshots/s1'; do
+    # shellcheck disable=SC2086 # the command is words
+    refused 'it is in a snapshot' keelfs $command
+    is 0 awk '/restore|--snapshot/ { n++ } END { print n + 0 }' said
+done
+is old cat mnt1/site/.snapshots/s1/f
 
 ln -s mnt1/site site
 ln -s mnt1/site/f file
