@@ -31,6 +31,8 @@ use tokio::sync::Notify;
 
 /// After so many refusals in a row, a lock counts as *polled*: its holder seems to keep it.
 const POLLED_AFTER_REFUSALS: u32 = 10;
+/// The same once the lock was found free. Such a lock changes hands, and a poller that asks first would starve.
+const POLLED_AGAIN_AFTER_REFUSALS: u32 = 10_000;
 /// With more refused locks than this, their counts begin again.
 const REFUSED_LOCKS_MAX: usize = 10_000;
 
@@ -44,8 +46,8 @@ pub struct LockTable {
     indexes: Indexes,
     /// The locks of programs on claimed files, and the session of those claims.
     claimed: Mutex<(SessionId, Locks)>,
-    /// How many tries of each lock were refused in a row.
-    refusals: Mutex<BTreeMap<WantedLock, u32>>,
+    /// For each lock that was refused: after how many further refusals it counts as polled.
+    refusals_left: Mutex<BTreeMap<WantedLock, u32>>,
 }
 
 #[derive(Default)]
@@ -86,19 +88,20 @@ impl LockTable {
     }
 
     pub(crate) fn is_polled(&self, lock: WantedLock) -> bool {
-        self.refusals.lock().get(&lock).is_some_and(|count| *count >= POLLED_AFTER_REFUSALS)
+        self.refusals_left.lock().get(&lock) == Some(&0)
     }
 
-    pub(crate) fn note_try(&self, lock: WantedLock, is_refused: bool) {
-        let mut refusals = self.refusals.lock();
-        if refusals.len() >= REFUSED_LOCKS_MAX {
-            refusals.clear();
+    pub(crate) fn note_refused(&self, lock: WantedLock) {
+        let mut locks = self.refusals_left.lock();
+        if locks.len() >= REFUSED_LOCKS_MAX {
+            locks.clear();
         }
-        if is_refused {
-            *refusals.entry(lock).or_default() += 1;
-        } else {
-            refusals.remove(&lock);
-        }
+        let left = locks.entry(lock).or_insert(POLLED_AFTER_REFUSALS);
+        *left = left.saturating_sub(1);
+    }
+
+    pub(crate) fn note_free(&self, lock: WantedLock) {
+        self.refusals_left.lock().entry(lock).and_modify(|left| *left = POLLED_AGAIN_AFTER_REFUSALS);
     }
 
     /// The session in which locks were taken through this handle.

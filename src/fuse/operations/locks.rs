@@ -445,18 +445,23 @@ impl Mounted {
         let Command::Lock { ino, owner, range, mode, wait: false, .. } = command else {
             return submit(command).await;
         };
-        if self.locks.is_polled((ino, range, mode)) {
+        let lock = (ino, range, mode);
+        if self.locks.is_polled(lock) {
             match self.proxy.query(Query::TestLock { ino, session, owner, range, mode }, deadline).await {
                 Ok(Answer::Lock(Some(_))) => return Err(Refusal::LockConflict.into()),
-                Ok(_) | Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
+                Ok(_) => self.locks.note_free(lock),
+                Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
                 Err(failure @ (Failure::Borrowed | Failure::Backlog)) => return Err(failure),
                 // No command was sent, so the lock must not count as perhaps held.
                 Err(Failure::NoMajority | Failure::Unknown) => return Err(Failure::NoMajority),
             }
-            self.locks.note_try((ino, range, mode), false);
         }
         let reply = submit(command).await;
-        self.locks.note_try((ino, range, mode), matches!(reply, Err(Failure::Refused(Refusal::LockConflict))));
+        match reply {
+            Ok(_) => self.locks.note_free(lock),
+            Err(Failure::Refused(Refusal::LockConflict)) => self.locks.note_refused(lock),
+            Err(_) => {}
+        }
         reply
     }
 

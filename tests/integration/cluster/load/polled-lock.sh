@@ -5,7 +5,8 @@ mounted standby "$NODE1"
 python3 "$SOURCES/load/polled_lock.py"
 unmounted standby
 
-# For each kind: the holder's lock, the first ten refusals, and the standby's lock.
+# For each of the four files: the holder's lock, the first ten refusals, and the standby's lock. Then the holder's second lock on the
+# last file, and all 100 refusals.
 keelfs cluster stop
 keelfs log cluster/node-1 >entries
-is 36 grep -c 'Lock.*Exclusive' entries
+is $((4 * 12 + 101)) grep -c 'Lock.*Exclusive' entries

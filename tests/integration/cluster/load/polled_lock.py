@@ -25,6 +25,15 @@ def poll(name: str, lock: Lock) -> None:
         assert is_granted(lock, standby.fileno())
 
 
+def compete() -> None:
+    """A lock that has changed hands may be free for only a moment, in which only a command can get it."""
+    poll("busy", fcntl.flock)
+    with open("mnt1/busy", "a") as holder, open("standby/busy", "a") as rival:
+        fcntl.flock(holder, fcntl.LOCK_EX)
+        assert not any(is_granted(fcntl.flock, rival.fileno()) for _ in range(100))
+
+
 poll("whole", fcntl.flock)
 poll("records", fcntl.lockf)
 poll("claimed-shm", fcntl.lockf)
+compete()
