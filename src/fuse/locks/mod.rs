@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 
 /// After so many refusals in a row, a lock counts as *polled*: its holder seems to keep it.
 const POLLED_AFTER_REFUSALS: u32 = 10;
-/// The same once the lock was found free. Such a lock changes hands, and a poller that asks first would starve.
+/// The same once a refused lock was found free. Such a lock changes hands, and a poller that asks first would starve.
 const POLLED_AGAIN_AFTER_REFUSALS: u32 = 10_000;
 /// With more refused locks than this, their counts begin again.
 const REFUSED_LOCKS_MAX: usize = 10_000;
