@@ -1,4 +1,5 @@
 # A subcommand that reports "none" has looked behind a symbolic link, or says that it could not.
+# needs: root
 
 mkdir mnt1/release
 touch mnt1/release/f

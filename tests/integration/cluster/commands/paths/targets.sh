@@ -1,4 +1,5 @@
 # A relative path looks like the shell's, so an absolute target beside it may mean a directory of this machine.
+# needs: root
 
 mkdir mnt1/app mnt1/app/logs
 echo first >mnt1/app/a.log
