@@ -27,7 +27,7 @@ use std::time::{Duration, SystemTime};
 use keelfs_base::durable::sync_name;
 use keelfs_base::telemetry::stalls::before_disk;
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, fallocate, fdatasync, statvfs};
+use rustix::fs::{FallocateFlags, StatVfs, fallocate, fdatasync, statvfs};
 
 use super::error::StorageError;
 use descriptors::{Descriptor, Pool};
@@ -54,7 +54,7 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self) -> io::Result<Vec<String>>;
     /// Make creations, renames and removals durable.
     fn sync_dir(&self) -> io::Result<()>;
-    /// Bytes that are free for new files.
+    /// Bytes that are free for new files; 0 if no file can be created.
     fn free_bytes(&self) -> io::Result<u64>;
     /// The length of a file that is asked for so often that the kernel keeps it in memory.
     fn cached_length(&self, name: &str) -> io::Result<u64> {
@@ -168,12 +168,21 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let disk = statvfs(&*self.directory)?;
+        if lacks_inodes(&disk) {
+            return Ok(0);
+        }
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     fn path_of(&self, name: &str) -> String {
         self.directory.join(name).display().to_string()
     }
+}
+
+/// Whether the file system can create no file, whatever blocks it has. One without a limit, such as btrfs, reports that
+/// it has no inodes at all.
+pub fn lacks_inodes(disk: &StatVfs) -> bool {
+    disk.f_files > 0 && disk.f_favail == 0
 }
 
 struct RealFile {

@@ -141,3 +141,33 @@ fn the_descriptors_of_a_log_do_not_grow_with_its_segments() {
     being_read.read(0, 100).expect("a removed segment stays readable");
     assert!(open_files() <= 3, "removed segments keep their space while they are open");
 }
+
+/// Append entries that fill several segments.
+fn fill(log: &Log, indexes: std::ops::Range<u64>) {
+    let entries = indexes.map(|index| entry(1, index, 100, 300_000)).collect();
+    let (done, durable) = callback();
+    log.append(entries, done);
+    durable.recv().unwrap().unwrap();
+}
+
+fn files_with_suffix(directory: &std::path::Path, suffix: &str) -> Vec<std::path::PathBuf> {
+    let paths = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
+    let mut found: Vec<_> = paths.filter(|path| path.to_str().unwrap().ends_with(suffix)).collect();
+    found.sort();
+    found
+}
+
+#[test]
+fn the_log_goes_on_after_its_spares_were_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(directory.path());
+    log.replenish().unwrap();
+    let spares = files_with_suffix(directory.path(), ".free");
+    assert_eq!(spares.len(), 2);
+    for spare in spares {
+        std::fs::remove_file(spare).unwrap();
+    }
+    fill(&log, 0..12);
+    drop(log);
+    assert_eq!(open(directory.path()).entries(0, 12, usize::MAX, true).unwrap().len(), 12);
+}

@@ -1,10 +1,11 @@
 //! Creates the files of new segments.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::options::Options;
 use crate::segment::format::{HEADER_BYTES, Kind, NO_ID, Position, RecordHeader, RecordedState, SegmentHeader};
@@ -33,11 +34,7 @@ pub fn create_segment(
         bytes: options.segment_bytes,
         next_index: recorded.last.map_or(0, |last| last.index + 1),
     };
-    let temporary = format!("{sequence:016}.tmp");
-    let file = match &spare {
-        Some(spare) => disk.open(spare).map_err(io("open"))?,
-        None => disk.create(&temporary).map_err(io("create"))?,
-    };
+    let (file, temporary) = open_file(disk, spare, sequence).map_err(io("create"))?;
     allocate(&*file, header.bytes).map_err(io("allocate"))?;
     let command = recorded.encode();
     let position = Position { segment: sequence, offset: HEADER_BYTES as u32, command: command.len() as u32, body: 0 };
@@ -54,9 +51,22 @@ pub fn create_segment(
     staged.push(&header, &position, &record, &command, &Bytes::new());
     file.write_at(0, &mut staged.slices()).map_err(io("write"))?;
     file.sync_data().map_err(io("sync"))?;
-    rename(disk, spare.as_ref().unwrap_or(&temporary), &name).map_err(io("rename"))?;
+    rename(disk, &temporary, &name).map_err(io("rename"))?;
     disk.sync_dir().map_err(io("sync the directory of"))?;
     Ok((Arc::new(Segment { header, file, path, bounds: IndexBounds::default() }), position.end()))
+}
+
+/// The file that will become the segment, and its name until then.
+fn open_file(disk: &dyn Disk, spare: Option<String>, sequence: u32) -> io::Result<(Arc<dyn DiskFile>, String)> {
+    if let Some(spare) = spare {
+        match disk.open(&spare) {
+            // An owner who needs space may have deleted the spare, because its name says that it is free.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            opened => return Ok((opened?, spare)),
+        }
+    }
+    let temporary = format!("{sequence:016}.tmp");
+    Ok((disk.create(&temporary)?, temporary))
 }
 
 /// The salt of a segment, derived from the seed of this opening with the finalizer of splitmix64.
