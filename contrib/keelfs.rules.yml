@@ -96,6 +96,21 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} hangs"
 
+      - alert: KeelfsDataMissing
+        expr: max by (job, instance) (keelfs_data_missing) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} lacks files, and could not start again"
+
+      - alert: KeelfsDiskUnusable
+        expr: max by (job, instance) (keelfs_disk_unusable) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its disk"
+
       - alert: KeelfsDamage
         expr: keelfs_scrub_damaged_parts > 0
         labels:

@@ -356,3 +356,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs}
             exp_annotations: {summary: keelfs uses 9001 of its 10000 sessions}
+
+  - name: one node loses its log, and another runs out of inodes
+    interval: 1m
+    input_series:
+      - series: keelfs_data_missing{job="keelfs", instance="a", reason="log is missing"}
+        values: _x5 1x5
+      - series: keelfs_disk_unusable{job="keelfs", instance="b", reason="no free inode"}
+        values: _x5 1x5
+    alert_rule_test:
+      - {alertname: KeelfsDataMissing, eval_time: 4m}
+      - {alertname: KeelfsDiskUnusable, eval_time: 4m}
+      - alertname: KeelfsDataMissing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: keelfs, instance: a}
+            exp_annotations: {summary: "a lacks files, and could not start again"}
+      - alertname: KeelfsDiskUnusable
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, instance: b}
+            exp_annotations: {summary: b cannot use its disk}

@@ -220,6 +220,18 @@ impl DataDirectory {
         Ok(DataDirectory { path: path.into(), cluster, node, instance, members, bootstrapped, removed })
     }
 
+    /// What the next start of this running node would lack, apart from the files in the log. `None`: nothing.
+    pub(super) fn missing_file(&self) -> Result<Option<String>, ExitError> {
+        let identity = self.path.join(IDENTITY);
+        for file in [&self.path, &self.log(), &identity, &self.path.join(INCARNATION)] {
+            if !file.try_exists().map_err(|e| failed("find", file, &e))? {
+                return Ok(Some(format!("{} is missing", file.display())));
+            }
+        }
+        let stored = DataDirectory::read_identity(&self.path)?;
+        Ok((stored.instance != self.instance).then(|| format!("{} is that of another node", identity.display())))
+    }
+
     /// Fails if the node was removed from its cluster.
     pub fn check_member(&self) -> Result<(), ExitError> {
         let DataDirectory { path, cluster, node, .. } = self;

@@ -25,6 +25,7 @@ pub mod notify;
 mod rest;
 pub mod signals;
 pub mod snapshots;
+mod storage;
 mod superseded;
 pub(crate) mod witness;
 
@@ -182,6 +183,11 @@ impl Claim {
         let fatal = Fatal::new();
         fatal.watch_log(&log);
         let fresh = log.state().last.is_none() && log.state().last_purged.is_none();
+        let check_storage = {
+            let directory = directory.clone();
+            let log = log.clone();
+            move || storage::check(&directory, &log)
+        };
         let replica =
             Replica::start_tuned(own.clone(), log, directory.members.clone(), options.timing, options.tuning())
                 .await
@@ -191,7 +197,8 @@ impl Claim {
         let report = status.clone();
         let server = Server::new(replica.clone(), own.clone(), move || report());
         let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests());
-        let metrics = metrics.with(server.traffic(), options.keys.clone()).with_disk(directory.path.clone());
+        let metrics = metrics.with(server.traffic(), options.keys.clone());
+        let metrics = metrics.with_disk(directory.path.clone(), check_storage);
         server.report_metrics({
             let metrics = metrics.clone();
             move || metrics.text()

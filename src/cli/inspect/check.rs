@@ -17,7 +17,7 @@ use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::monitor::health::{NodeReport, in_files};
 use crate::net::NodeId;
-use crate::raft::{Finding, ScrubStatus};
+use crate::raft::{Finding, Roster, ScrubStatus};
 use crate::text::size;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -44,6 +44,8 @@ struct NodeResult {
     broken: Option<String>,
     /// The result of the scrub, if one was requested, or if the node knows of damage that is not repaired.
     scrub: Option<ScrubStatus>,
+    /// The file that the node would lack at its next start. A scrub does not notice that, because the file is open.
+    data_missing: Option<String>,
     #[serde(skip)]
     is_down: bool,
     #[serde(skip)]
@@ -66,13 +68,17 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
             "cannot compare the replicas: this certificate is scoped to a directory; use another one",
         ));
     }
-    let reports = remote.reports(&remote.roster().await?).await;
+    let roster = remote.roster().await?;
+    let reports = remote.reports(&roster).await;
     let index = reports.iter().filter_map(|report| report.applied).max();
     let index =
         index.ok_or_else(|| ExitError::new(Exit::Unavailable, "cannot compare the replicas: no node responds"))?;
     let mut comparison = compare(&remote, &reports, index).await;
     if args.data || args.repair {
         scrub_all(&remote, &mut comparison.nodes, args.repair).await;
+        if args.repair && comparison.nodes.iter().any(|node| node.data_missing.is_some()) {
+            forget_rebuilt_files(&remote, &roster, &mut comparison.nodes).await;
+        }
         comparison.agree = all_agree(&comparison.nodes);
     }
     output.show(&comparison, || summary(&comparison))?;
@@ -97,6 +103,7 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         error: report.error.clone(),
         broken: None,
         scrub: report.scrub.clone().filter(|scrub| scrub.damaged > scrub.mended),
+        data_missing: report.data_missing.clone(),
         is_down: !report.responds(),
         is_witness: report.witness.is_some(),
     };
@@ -143,6 +150,17 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
         progress.show(&format!("nodes that are reading: {}; {} so far …", passes.len(), size(bytes)));
         if !passes.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// A repair builds a missing Raft snapshot again.
+async fn forget_rebuilt_files(remote: &Remote, roster: &Roster, nodes: &mut [NodeResult]) {
+    let reports = remote.reports(roster).await;
+    for node in nodes {
+        let answered = reports.iter().find(|report| report.id == node.id && report.responds() && !report.lacks_metrics);
+        if let Some(report) = answered {
+            node.data_missing.clone_from(&report.data_missing);
         }
     }
 }
@@ -197,7 +215,7 @@ async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<Str
 fn all_agree(nodes: &[NodeResult]) -> bool {
     let valid = nodes.iter().all(|node| node.state_hash.is_some() && node.error.is_none() && node.broken.is_none());
     valid
-        && nodes.iter().all(|node| unrepaired(node) == 0)
+        && nodes.iter().all(|node| unrepaired(node) == 0 && node.data_missing.is_none())
         && nodes.windows(2).all(|pair| pair[0].state_hash == pair[1].state_hash)
 }
 
@@ -237,7 +255,7 @@ fn finding(finding: &Finding) -> String {
 
 fn line(node: &NodeResult) -> String {
     let hash = node.state_hash.as_deref().unwrap_or("-");
-    let problem = node.broken.as_ref().or(node.error.as_ref());
+    let problem = node.broken.as_ref().or(node.error.as_ref()).or(node.data_missing.as_ref());
     let verdict = if unrepaired(node) > 0 { "damaged" } else { "ok" };
     format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or(verdict, String::as_str))
 }
@@ -277,6 +295,10 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
         if files.contains("/.snapshots/") {
             parts.push("a file in a snapshot is deleted with `keelfs snapshot delete`".into());
         }
+    }
+    let incomplete: Vec<_> = comparison.nodes.iter().filter(|n| n.data_missing.is_some()).map(|n| n.id).collect();
+    if !incomplete.is_empty() {
+        parts.push(format!("with missing files: node {}. Stop no node, and see `keelfs status`", list(incomplete)));
     }
     match diverging(&comparison.nodes) {
         Some(diverging) if diverging.is_empty() => {}
@@ -330,6 +352,7 @@ mod tests {
             error,
             broken: None,
             scrub: None,
+            data_missing: None,
             is_down: hash.is_none(),
             is_witness: false,
         }

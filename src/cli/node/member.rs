@@ -194,14 +194,33 @@ fn tolerance_text(remaining: &Readiness) -> String {
 /// member. So an error counts as success if the node was a member before and is not one now.
 async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) -> ExitResult {
     let is_member = async || Some(remote.roster().await.ok()?.nodes.contains_key(&node));
-    let before = is_member().await;
+    let roster = remote.roster().await.ok();
+    let before = roster.as_ref().map(|roster| roster.nodes.contains_key(&node));
     let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
+    let what = format!("remove node {}", all.join(", "));
+    if let Some(mut remaining) = roster {
+        remaining.nodes.retain(|id, _| *id != node && !others.contains(id));
+        check_storage(remote, &remaining).await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
+    }
     let change =
         if others.is_empty() { MemberChange::Remove { node } } else { MemberChange::RemoveWith { node, others } };
-    match change_members(remote, change, &format!("remove node {}", all.join(", "))).await {
+    match change_members(remote, change, &what).await {
         Err(_) if before == Some(true) && is_member().await == Some(false) => Ok(()),
         other => other.map(drop),
     }
+}
+
+/// Fails if a majority of these members would depend on a node that could not go on writing, or start again. The leader
+/// refuses for all other faults, but does not know these.
+async fn check_storage(remote: &Remote, roster: &Roster) -> Result<(), String> {
+    let reports = remote.reports(roster).await;
+    let readiness = Readiness::of(&reports, roster);
+    let has_fault =
+        reports.iter().any(|report| report.has_storage_fault() && readiness.unready.contains_key(&report.id));
+    if has_fault && !readiness.has_majority() {
+        return Err(format!("no majority of the remaining nodes is ready{}", readiness.faults()));
+    }
+    Ok(())
 }
 
 /// `keelfs member replace`

@@ -91,6 +91,10 @@ pub trait DiskFile: Send + Sync {
     fn modified(&self) -> io::Result<SystemTime> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Whether this name still leads to the open file, and not to a copy.
+    fn has_name(&self, _name: &str) -> io::Result<bool> {
+        Ok(true)
+    }
     /// The file is durable, and keeps this name until [`keep_open`](Self::keep_open). Meanwhile it needs no descriptor.
     fn release(&self, _name: &str) {}
     fn keep_open(&self) -> io::Result<()> {
@@ -274,6 +278,12 @@ impl DiskFile for RealFile {
 
     fn modified(&self) -> io::Result<SystemTime> {
         self.descriptor.metadata()?.modified()
+    }
+
+    fn has_name(&self, name: &str) -> io::Result<bool> {
+        let open = self.descriptor.metadata()?;
+        let named = self.directory.join(name).metadata()?;
+        Ok(open.dev() == named.dev() && open.ino() == named.ino())
     }
 
     fn release(&self, name: &str) {

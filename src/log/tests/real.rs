@@ -171,3 +171,34 @@ fn the_log_goes_on_after_its_spares_were_deleted() {
     drop(log);
     assert_eq!(open(directory.path()).entries(0, 12, usize::MAX, true).unwrap().len(), 12);
 }
+
+#[test]
+fn files_that_are_deleted_replaced_or_truncated_are_found() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(directory.path());
+    let missing = || log.missing_file().unwrap().unwrap_or_default();
+    fill(&log, 0..12);
+    let last = log.entry_id(1).unwrap();
+    log.write_snapshot(last, Bytes::new(), &mut std::iter::empty()).unwrap();
+    let (done, purged) = callback();
+    log.purge(last, done);
+    purged.recv().unwrap().unwrap();
+    let segments = files_with_suffix(directory.path(), ".seg");
+    let active = segments.last().unwrap();
+    let snapshot = directory.path().join(format!("snapshot-{:020}", 1));
+    let away = directory.path().join("away");
+
+    for file in [&segments[0], active, &snapshot] {
+        assert_eq!(missing(), "");
+        std::fs::rename(file, &away).unwrap();
+        assert!(missing().ends_with("was deleted"), "{file:?}: {}", missing());
+        std::fs::rename(&away, file).unwrap();
+    }
+
+    std::fs::rename(active, &away).unwrap();
+    std::fs::copy(&away, active).unwrap();
+    assert!(missing().ends_with("was replaced by another file"), "{}", missing());
+    std::fs::rename(&away, active).unwrap();
+    std::fs::write(active, "").unwrap();
+    assert!(missing().ends_with("was truncated"), "{}", missing());
+}

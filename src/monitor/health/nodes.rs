@@ -12,11 +12,15 @@ const AMPLE_BYTES: u64 = 200 << 30;
 /// A node with less space than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
 
-/// Nodes that are down, cut off, full or behind, or lack their mount.
+/// Nodes that are down, cut off, full or behind, or lack their files or their mount.
 pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems = Vec::new();
     for report in reports {
-        let found = [of_replica(report, roster), of_witness(report), of_space(report), of_mount(report)];
+        let mut found = vec![of_storage(report), of_replica(report, roster)];
+        if !report.has_storage_fault() {
+            found.extend([of_witness(report), of_space(report)]);
+        }
+        found.push(of_mount(report));
         problems.extend(found.into_iter().flatten().map(|problem| problem.at(report.id)));
     }
     problems
@@ -25,6 +29,19 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
 /// Nodes on loopback share one machine, such as a laptop.
 fn is_trial(report: &NodeReport) -> bool {
     report.host.starts_with("127.0.0.1:")
+}
+
+fn of_storage(report: &NodeReport) -> Option<Problem> {
+    if let Some(missing) = &report.data_missing {
+        let what = format!("it could not start again, because {missing}");
+        let advice = "stop no node. If the files were moved, move them back. Otherwise make a backup while this node \
+                      runs, and then replace the node (docs/disks.md)";
+        return Some(Problem::warning("data-missing", what, advice));
+    }
+    let what = format!("it cannot use its disk: {}", report.disk_unusable.as_ref()?);
+    let advice =
+        "correct that on its machine, where `df -i` and `dmesg` tell more. Delete nothing in its data directory";
+    Some(Problem::warning("disk-unusable", what, advice))
 }
 
 /// Why the node does not follow the leader. Each reason causes the later ones, so only the first is given.

@@ -56,7 +56,7 @@ fn of_quotas(reports: &[NodeReport]) -> Option<Problem> {
 
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = newest(reports, |report| &report.tree_snapshots) else { return Vec::new() };
-    let data_nodes = reports.iter().filter(|report| report.witness.is_none());
+    let data_nodes = reports.iter().filter(|report| report.witness.is_none() && !report.has_storage_fault());
     let is_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
     let kept_space = snapshots.kept_space().filter(|_| is_short);
     [snapshots.failure(), kept_space, snapshots.early_deletion(SystemTime::now())].into_iter().flatten().collect()
@@ -154,10 +154,10 @@ pub fn leaderless() -> Problem {
     Problem::critical("no-majority", what, advice)
 }
 
-/// The disks of a majority are full. A full witness has its own warning.
+/// The disks of a majority are full. A full witness has its own warning, and so has a node that only seems full.
 fn full(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
-    let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none());
+    let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none() && !report.has_storage_fault());
     let full = data_nodes.filter(|report| report.storage_full == Some(true)).count();
     let what = "too many disks are full, so files cannot grow";
     let advice = "delete files, or free space on the disks. If deletions wait too, start the nodes that are down";

@@ -1,9 +1,9 @@
 //! Which voters the majority can rely on. Every count of spare nodes, and every command that stops a node, asks here.
 //!
-//! A voter is *ready* if it responds, can store the next change, and is not about to stop. A node that is full or far
-//! behind still votes, but a majority that depends on it commits no data. The leader judges this too, for its metrics and
-//! for changes of the members. The leader takes a moment to notice a fault, and may run an earlier release, so the
-//! reports of the nodes also count.
+//! A voter is *ready* if it responds, can store the next change, could start again, and is not about to stop. A node
+//! that is full or far behind still votes, but a majority that depends on it commits no data. The leader judges space and
+//! lag too, for its metrics and for changes of the members. The leader takes a moment to notice a fault, and may run an
+//! earlier release, so the reports of the nodes also count.
 
 use super::report::NodeReport;
 use crate::net::NodeId;
@@ -26,6 +26,8 @@ impl Readiness {
                 None => "does not respond: start or replace it",
                 Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
                 Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",
+                Some(report) if report.data_missing.is_some() => "could not start again: see `keelfs status`",
+                Some(report) if report.disk_unusable.is_some() => "cannot use its disk: see `keelfs status`",
                 Some(report) if report.storage_full == Some(true) => "is full: free space on its disk",
                 Some(report) if report.is_behind() => "is behind the leader: let it catch up",
                 Some(_) => {

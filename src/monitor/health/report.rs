@@ -8,6 +8,7 @@ use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::witnesses::{WitnessReport, is_witness};
 use super::work::value;
+use crate::monitor::metrics::{DATA_MISSING, DISK_UNUSABLE};
 use crate::net::{NetError, NodeAddress, NodeId};
 use crate::proxy::{Client as ClusterClient, NodeStatus};
 use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
@@ -76,6 +77,10 @@ pub struct NodeReport {
     /// The size of the file system, which other programs may use too.
     pub disk_bytes: Option<u64>,
     pub disk_hangs: bool,
+    /// The file that the node would lack at its next start.
+    pub data_missing: Option<String>,
+    /// Why the node could not read or create a file.
+    pub disk_unusable: Option<String>,
     pub shutting_down: bool,
     pub sessions: Option<u64>,
     pub fullest_quota_permille: Option<u64>,
@@ -169,6 +174,8 @@ impl NodeReport {
             storage_full: replica.map(|r| r.storage_full),
             disk_bytes: None,
             disk_hangs: false,
+            data_missing: None,
+            disk_unusable: None,
             shutting_down: false,
             sessions: None,
             fullest_quota_permille: None,
@@ -205,10 +212,10 @@ impl NodeReport {
             })
         };
         let format = |name| number(name).map(|format| format as u32);
-        let mount_failure =
-            metrics.lines().find_map(|line| line.strip_prefix("keelfs_mount_down{reason=\"")?.strip_suffix("\"} 1"));
         NodeReport {
-            mount_failure: mount_failure.map(String::from),
+            mount_failure: reason(metrics, "keelfs_mount_down"),
+            data_missing: reason(metrics, DATA_MISSING),
+            disk_unusable: reason(metrics, DISK_UNUSABLE),
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
@@ -243,6 +250,19 @@ impl NodeReport {
     pub fn responds(&self) -> bool {
         self.error.is_none()
     }
+
+    /// Whether the node could not go on writing, or start again. It may then report a full disk too, but deleting files
+    /// would not help.
+    pub(crate) fn has_storage_fault(&self) -> bool {
+        self.data_missing.is_some() || self.disk_unusable.is_some()
+    }
+}
+
+/// The reason of a metric that has a value only during a fault.
+fn reason(metrics: &str, name: &str) -> Option<String> {
+    let start = format!("{name}{{reason=\"");
+    let reason = metrics.lines().find_map(|line| line.strip_prefix(&start)?.strip_suffix("\"} 1"));
+    reason.map(String::from)
 }
 
 /// Get the status of all these nodes at the same time.

@@ -93,12 +93,14 @@ fn the_summary_counts_the_voters_that_may_fail() {
 
 #[test]
 fn a_voter_that_is_full_behind_or_stopping_is_no_spare() {
-    let faults: [fn(&mut NodeReport); 5] = [
+    let faults: [fn(&mut NodeReport); 7] = [
         |node| node.storage_full = Some(true),
         |node| node.ready = Some(false),
         |node| node.lag = Some(5000),
         |node| node.shutting_down = true,
         |node| node.disk_hangs = true,
+        |node| node.data_missing = Some("log is missing".into()),
+        |node| node.disk_unusable = Some("no free inode".into()),
     ];
     for fault in faults {
         let mut reports = reports();
@@ -108,6 +110,16 @@ fn a_voter_that_is_full_behind_or_stopping_is_no_spare() {
         assert_eq!([2, 3].map(|stopped| readiness.has_majority_without(|node| node == stopped)), [false, true]);
         reports[1] = down(2);
         assert!(super::summary(&reports, &roster(1..=3)).contains("; no majority can store new data"));
+    }
+}
+
+#[test]
+fn a_node_that_only_seems_full_gets_no_advice_to_delete_files() {
+    for series in ["keelfs_data_missing", "keelfs_disk_unusable"] {
+        let full = NodeReport { storage_full: Some(true), free_bytes: Some(0), ..report(1, "Leader", 3) };
+        let found = problems(&[full.with_metrics(&format!("{series}{{reason=\"why\"}} 1"))], &roster([1]));
+        assert!(found[0].what.ends_with("why"), "{found:?}");
+        assert!(found.iter().all(|problem| !problem.advice.contains("delete files")), "{found:?}");
     }
 }
 

@@ -17,12 +17,14 @@ mod node;
 mod own_mount;
 mod process;
 mod snapshots;
+mod storage;
 mod text;
 mod upkeep;
 
 pub use mount::mount_metrics;
 pub use node::NodeMetrics;
 pub(crate) use own_mount::report_own_mount;
+pub(crate) use storage::{DATA_MISSING, DISK_UNUSABLE, StorageFault};
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;

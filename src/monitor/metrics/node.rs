@@ -1,5 +1,6 @@
 //! The metrics of a node.
 
+use super::storage::StorageFault;
 use super::text::{Writer, text};
 use super::{backups, own_mount, process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
@@ -7,7 +8,7 @@ use crate::monitor::notice::Notice;
 use crate::net::Keys;
 use crate::net::keys::Summary;
 use crate::proxy::NodeStatus;
-use crate::raft::{Gauges, Replica, ReplicaStatus};
+use crate::raft::{Gauges, Replica, ReplicaStatus, compute};
 use crate::server::Traffic;
 use crate::telemetry::timings::Timings;
 use crate::timing::LEADERLESS_TIME;
@@ -20,6 +21,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
+type StorageCheck = dyn Fn() -> std::result::Result<(), StorageFault> + Send + Sync;
+
 /// Clones report the same node.
 #[derive(Clone)]
 pub struct NodeMetrics {
@@ -30,6 +33,7 @@ pub struct NodeMetrics {
     traffic: Arc<Traffic>,
     keys: Option<Keys>,
     data_directory: PathBuf,
+    check_storage: Arc<StorageCheck>,
     snapshot_sizes: Arc<snapshots::Sizes>,
 }
 
@@ -39,8 +43,17 @@ impl NodeMetrics {
         replica: Replica,
         requests: Arc<Timings>,
     ) -> NodeMetrics {
-        let (leader_changes, traffic, keys, data_directory, snapshot_sizes) = Default::default();
-        NodeMetrics { status, replica, requests, leader_changes, traffic, keys, data_directory, snapshot_sizes }
+        NodeMetrics {
+            status,
+            replica,
+            requests,
+            leader_changes: Arc::default(),
+            traffic: Arc::default(),
+            keys: None,
+            data_directory: PathBuf::new(),
+            check_storage: Arc::new(|| Ok(())),
+            snapshot_sizes: Arc::default(),
+        }
     }
 
     /// Also report the data that the node's server has moved, and its keys.
@@ -48,9 +61,13 @@ impl NodeMetrics {
         NodeMetrics { traffic, keys, ..self }
     }
 
-    /// Also report the size of the disk that has this directory.
-    pub(crate) fn with_disk(self, data_directory: PathBuf) -> NodeMetrics {
-        NodeMetrics { data_directory, ..self }
+    /// Also report the size of the disk that has this directory, and the result of the check, which may wait for that disk.
+    pub(crate) fn with_disk(
+        self,
+        data_directory: PathBuf,
+        check: impl Fn() -> std::result::Result<(), StorageFault> + Send + Sync + 'static,
+    ) -> NodeMetrics {
+        NodeMetrics { data_directory, check_storage: Arc::new(check), ..self }
     }
 
     /// Count the changes of leaders until `stop`.
@@ -237,6 +254,7 @@ fn disk(writer: &mut Writer, node: &NodeMetrics) -> Result {
     let disk = rustix::fs::statvfs(&node.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
     writer.gauge_if_known("keelfs_disk_size_bytes", "Size of the file system with the data directory", size)?;
+    super::storage::write(writer, compute(|| (node.check_storage)()).err())?;
     writer.gauge("keelfs_disk_hangs", "1 while the disk completes no write", u64::from(node.replica.disk_hangs()))
 }
 

@@ -1,7 +1,6 @@
 //! Whether the mount beside the node works. A mount that cannot start has no metrics of its own.
 
 use super::text::Writer;
-use crate::text::printable;
 use std::fmt::Result;
 use std::sync::OnceLock;
 
@@ -17,7 +16,5 @@ pub fn report_own_mount(failure: impl Fn() -> Option<String> + Send + Sync + 'st
 
 pub fn write(writer: &mut Writer) -> Result {
     let failure = CHECK.get().and_then(|check| check());
-    // The encoder does not escape labels.
-    let series = failure.map(|why| (printable(why.as_bytes()).replace(['"', '\\'], "'"), 1));
-    writer.gauges("keelfs_mount_down", "1 while the mount beside this node does not work", "reason", series)
+    writer.fault("keelfs_mount_down", "1 while the mount beside this node does not work", failure)
 }

@@ -1,6 +1,7 @@
 //! Writes metrics in the text format of Prometheus.
 
 use crate::telemetry::timings::Histogram;
+use crate::text::printable;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
@@ -62,6 +63,13 @@ impl Writer<'_> {
         values
             .into_iter()
             .try_for_each(|(of, value)| metric.encode_family(&[(label, of.to_string())])?.encode_gauge(&value))
+    }
+
+    /// A gauge that is 1 while there is a reason, and has no value otherwise.
+    pub fn fault(&mut self, name: &str, help: &str, reason: Option<String>) -> Result {
+        // The encoder does not escape labels.
+        let series = reason.map(|why| (printable(why.as_bytes()).replace(['"', '\\'], "'"), 1));
+        self.gauges(name, help, "reason", series)
     }
 
     /// The name in the text ends in `_total`.

@@ -4,14 +4,15 @@ use super::finding::{Check, Finding};
 use crate::cli::files::nightly::{self, NightlyHealth};
 use crate::fuse::kernel;
 use crate::limits::{CLIENTS_MAX, OPEN_FILES_PER_CLIENT};
+use crate::log::disk::lacks_inodes;
 use crate::machine::mount::points::check_fuse;
 use crate::machine::process::children::{Daemon, Service};
 use crate::net::Keys;
 use crate::net::keys::{EXPIRY_WARNING, valid_for};
 use crate::node::{OPEN_FILES_WANTED, memory};
-use crate::text::size;
+use crate::text::{plain, size};
 use rustix::fs::{Mode, OFlags, fdatasync, open, statvfs};
-use rustix::io::write;
+use rustix::io::{Errno, write};
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -28,10 +29,15 @@ const SYNC_BYTES: usize = 4096;
 
 pub fn disk_space(data: &Path) -> Finding {
     let check = Check::DiskSpace;
-    let free = match statvfs(data) {
-        Ok(disk) => disk.f_bavail * disk.f_frsize,
+    let disk = match statvfs(data) {
+        Ok(disk) => disk,
         Err(why) => return check.skipped(format!("cannot read {}: {why}", data.display())),
     };
+    let free = disk.f_bavail * disk.f_frsize;
+    if lacks_inodes(&disk) && free >= SPACE_MIN_BYTES {
+        let found = format!("the file system of {} has no free inode", data.display());
+        return check.bad(found, "find the programs that keep so many files there, with `du --inodes -x`");
+    }
     let found = format!("{} free for {}", size(free), data.display());
     check.judge(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
 }
@@ -41,6 +47,11 @@ pub fn disk_sync(data: &Path) -> Finding {
     let check = Check::DiskSync;
     let times = match sync_times(data) {
         Ok(times) => times,
+        // Any other error may only mean that this user, or this file system, cannot make such a file.
+        Err(why @ (Errno::NOSPC | Errno::DQUOT | Errno::ROFS | Errno::IO)) => {
+            let found = format!("cannot write a file in {}: {}", data.display(), plain(&why));
+            return check.bad(found, "the node cannot write either: `df`, `df -i` and `dmesg` tell more");
+        }
         Err(why) => return check.skipped(format!("cannot write a file without a name in {}: {why}", data.display())),
     };
     let median = times[times.len() / 2];

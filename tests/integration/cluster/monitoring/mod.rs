@@ -1,5 +1,6 @@
 //! The metrics, the status page, and the verdict of `keelfs status`.
 
+mod false_health;
 pub mod metrics;
 mod page;
 mod problems;

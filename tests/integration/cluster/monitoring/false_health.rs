@@ -1,0 +1,14 @@
+//! Faults that a running node or mount survives for a while. `keelfs status` must not call them healthy.
+
+use crate::cluster::shell::script;
+use crate::common::Cluster;
+
+#[test]
+fn a_node_that_could_not_start_again_is_no_spare() {
+    script(&Cluster::start(3, []), include_str!("false_health/deleted.sh"));
+}
+
+#[test]
+fn a_disk_without_inodes_is_reported_and_does_not_end_its_node() {
+    script(&Cluster::start(1, []), include_str!("false_health/inodes.sh"));
+}

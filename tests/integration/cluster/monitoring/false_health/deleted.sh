@@ -1,0 +1,22 @@
+# Files of a running node disappear.
+
+data=$PWD/cluster/node-3
+echo precious | keelfs write /file
+keelfs status --wait
+
+for file in "$data"{,/log,/identity.toml,/incarnation} "$data"/log/*.seg; do
+    mv "$file" away
+    refused "node 3: it could not start again, because $file " keelfs status --check
+    has_said 'the next failure of a node stops the cluster'
+    no_match 'delete files' said
+    mv away "$file"
+    soon says 'healthy; 1 more node may fail' keelfs status --check
+done
+
+rm "$data"/log/*.seg
+exits_with 5 keelfs status --wait 0
+refused 'node 3: it could not start again' keelfs doctor
+refused 'with missing files: node 3' keelfs check
+refused 'with missing files: node 3' keelfs check --repair
+refused 'node 3 could not start again' keelfs member remove 2
+keelfs member remove 3
