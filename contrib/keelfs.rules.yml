@@ -216,6 +216,13 @@ groups:
         annotations:
           summary: A mount with write-behind may have lost its last changes
 
+      - alert: KeelfsCrashes
+        expr: keelfs_crashes >= 3
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has crashed {{ $value }} times in a row"
+
       - alert: KeelfsRestarts
         expr: changes(process_start_time_seconds{job=~"keelfs.*"}[1h]) > 3
         labels:

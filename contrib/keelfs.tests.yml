@@ -377,3 +377,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs, instance: b}
             exp_annotations: {summary: b cannot use its disk}
+
+  - name: a node crashes again and again
+    interval: 1m
+    input_series:
+      - series: keelfs_crashes{job="keelfs", instance="a"}
+        values: 0 1 2 3
+    alert_rule_test:
+      - {alertname: KeelfsCrashes, eval_time: 2m}
+      - alertname: KeelfsCrashes
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, instance: a}
+            exp_annotations: {summary: a has crashed 3 times in a row}

@@ -4,6 +4,7 @@
 //! identity.toml   cluster, node, instance, format, the members as last recorded, whether the first membership has been
 //!                 written, whether the node has been removed
 //! incarnation     number of the last start; incremented and synced before a start does anything that others can see
+//! lock            the process that uses the directory, and its recent crashes; only a hint
 //! reserve         1 MiB, released so that a node can start on a full disk
 //! ledger          which keys were invited, used and revoked
 //! witness         empty; only a witness has it

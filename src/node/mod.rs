@@ -11,6 +11,7 @@
 //! Deliberately absent: a supervisor. A node that cannot continue ends with an exit code that gives the reason
 //! ([`exit::Exit`]). The program that started it decides about a restart.
 
+mod crashes;
 pub mod exit;
 pub mod expiry;
 mod fatal;
@@ -44,6 +45,7 @@ use crate::net::{Identity, Keys, NodeAddress, Role, Start};
 use crate::proxy::{Client as ClusterClient, NodeStatus, Proxy};
 use crate::raft::{self, Replica, Rewriting, Timing, Tuning};
 use crate::server::Server;
+use crashes::Crashes;
 use fatal::Fatal;
 use futures_util::future::join_all;
 use members::ask_peers;
@@ -124,6 +126,7 @@ pub struct Node {
     /// Stops the listener.
     back: CancellationToken,
     tasks: TaskTracker,
+    data: PathBuf,
     _lock: Arc<DirectoryLock>,
 }
 
@@ -173,6 +176,7 @@ impl Claim {
         let Claim { mut directory, options, lock, address, listener, cs733, metrics: monitor, rewriting, front } = self;
         fence::check(&directory.path)?;
         let incarnation = directory.count_start()?;
+        let crashes = Crashes::mark_start(&directory.path);
         let DataDirectory { cluster, node, path, .. } = &directory;
         tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
         let ledger = match &options.keys {
@@ -199,6 +203,7 @@ impl Claim {
         let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests());
         let metrics = metrics.with(server.traffic(), options.keys.clone());
         let metrics = metrics.with_disk(directory.path.clone(), check_storage);
+        let metrics = metrics.with_crashes(move || crashes.recent());
         server.report_metrics({
             let metrics = metrics.clone();
             move || metrics.text()
@@ -214,6 +219,7 @@ impl Claim {
             front,
             back,
             tasks,
+            data: directory.path.clone(),
             _lock: lock,
         };
         let dispatch = Arc::new(Dispatch::new(replica.clone(), server));
@@ -372,6 +378,8 @@ impl Node {
         self.back.cancel();
         self.tasks.close();
         step("closing connections", self.tasks.wait()).await;
+        let data = self.data.clone();
+        step("recording the stop", tokio::task::spawn_blocking(move || crashes::mark_stop(&data))).await;
     }
 }
 

@@ -11,12 +11,14 @@ const FREE_SHARE_MIN: f64 = 0.1;
 const AMPLE_BYTES: u64 = 200 << 30;
 /// A node with less space than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
+/// Fewer crashes may be a power failure, or an owner who tries a failover.
+const CRASHES_MIN: u64 = 3;
 
 /// Nodes that are down, cut off, full or behind, or lack their files or their mount.
 pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems = Vec::new();
     for report in reports {
-        let mut found = vec![of_storage(report), of_replica(report, roster)];
+        let mut found = vec![of_storage(report), of_replica(report, roster), of_crashes(report)];
         if !report.has_storage_fault() {
             found.extend([of_witness(report), of_space(report)]);
         }
@@ -71,6 +73,15 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     }
     let advice = "if this lasts, run `keelfs doctor` on its machine";
     report.lacks_metrics.then(|| Problem::warning("no-metrics", "it has not sent its metrics in time", advice))
+}
+
+/// The node stays ready, because it works between its crashes, and the remedy may be a reboot or an upgrade.
+fn of_crashes(report: &NodeReport) -> Option<Problem> {
+    let crashes = report.crashes.filter(|crashes| *crashes >= CRASHES_MIN)?;
+    let what = format!("it has crashed {crashes} times in a row");
+    let advice = "its log and `dmesg` on its machine give the reason, such as a lack of memory. This ends after an hour \
+                  without a crash, or with an orderly restart of the node";
+    Some(Problem::warning("node-crashes", what, advice))
 }
 
 fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {

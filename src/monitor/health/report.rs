@@ -8,7 +8,7 @@ use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::witnesses::{WitnessReport, is_witness};
 use super::work::value;
-use crate::monitor::metrics::{DATA_MISSING, DISK_UNUSABLE};
+use crate::monitor::metrics::{CRASHES, DATA_MISSING, DISK_UNUSABLE};
 use crate::net::{NetError, NodeAddress, NodeId};
 use crate::proxy::{Client as ClusterClient, NodeStatus};
 use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
@@ -54,6 +54,8 @@ pub struct NodeReport {
     pub catch_up: Option<CatchUp>,
     /// Number of the node's last start.
     pub incarnation: Option<u64>,
+    /// How often in a row the node has ended without being stopped; 0 after it has run for an hour.
+    pub crashes: Option<u64>,
     /// Hexadecimal, at `applied`.
     pub state_hash: Option<String>,
     /// Index of the newest metadata snapshot.
@@ -174,6 +176,7 @@ impl NodeReport {
             storage_full: replica.map(|r| r.storage_full),
             disk_bytes: None,
             disk_hangs: false,
+            crashes: None,
             data_missing: None,
             disk_unusable: None,
             shutting_down: false,
@@ -214,6 +217,7 @@ impl NodeReport {
         let format = |name| number(name).map(|format| format as u32);
         NodeReport {
             mount_failure: reason(metrics, "keelfs_mount_down"),
+            crashes: number(CRASHES),
             data_missing: reason(metrics, DATA_MISSING),
             disk_unusable: reason(metrics, DISK_UNUSABLE),
             format: format("keelfs_state_format"),

@@ -22,6 +22,7 @@ mod text;
 mod upkeep;
 
 pub use mount::mount_metrics;
+pub(crate) use node::CRASHES;
 pub use node::NodeMetrics;
 pub(crate) use own_mount::report_own_mount;
 pub(crate) use storage::{DATA_MISSING, DISK_UNUSABLE, StorageFault};

@@ -21,6 +21,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) const CRASHES: &str = "keelfs_crashes";
+
 type StorageCheck = dyn Fn() -> std::result::Result<(), StorageFault> + Send + Sync;
 
 /// Clones report the same node.
@@ -34,6 +36,7 @@ pub struct NodeMetrics {
     keys: Option<Keys>,
     data_directory: PathBuf,
     check_storage: Arc<StorageCheck>,
+    crashes: Arc<dyn Fn() -> u64 + Send + Sync>,
     snapshot_sizes: Arc<snapshots::Sizes>,
 }
 
@@ -52,6 +55,7 @@ impl NodeMetrics {
             keys: None,
             data_directory: PathBuf::new(),
             check_storage: Arc::new(|| Ok(())),
+            crashes: Arc::new(|| 0),
             snapshot_sizes: Arc::default(),
         }
     }
@@ -68,6 +72,11 @@ impl NodeMetrics {
         check: impl Fn() -> std::result::Result<(), StorageFault> + Send + Sync + 'static,
     ) -> NodeMetrics {
         NodeMetrics { data_directory, check_storage: Arc::new(check), ..self }
+    }
+
+    /// Also report how often the node has crashed lately.
+    pub(crate) fn with_crashes(self, crashes: impl Fn() -> u64 + Send + Sync + 'static) -> NodeMetrics {
+        NodeMetrics { crashes: Arc::new(crashes), ..self }
     }
 
     /// Count the changes of leaders until `stop`.
@@ -89,6 +98,8 @@ impl NodeMetrics {
             let (cluster, id) = (status.cluster.to_string(), status.node.to_string());
             process::write(writer)?;
             writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &id)])?;
+            let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
+            writer.gauge(CRASHES, help, (node.crashes)())?;
             own_mount::write(writer)?;
             raft(writer, &status, &node)?;
             members(writer, &node.replica, &gauges)?;

@@ -113,7 +113,7 @@ pub fn problems(overview: &Overview, probes: &[Probe]) -> Vec<Finding> {
             "wrong-clock" if probe.is_some() || report.is_none() => return None,
             "wrong-clock" => Check::Clock,
             "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
-            "data-missing" => Check::Nodes,
+            "data-missing" | "node-crashes" => Check::Nodes,
             "disk-full" | "disk-fills-up" | "cluster-full" | "disk-unusable" => Check::DiskSpace,
             "keys-differ" | "keys-refused" | "keys-expire" => Check::Keys,
             "programs-stranded" => Check::Mounts,

@@ -12,3 +12,8 @@ fn a_node_that_could_not_start_again_is_no_spare() {
 fn a_disk_without_inodes_is_reported_and_does_not_end_its_node() {
     script(&Cluster::start(1, []), include_str!("false_health/inodes.sh"));
 }
+
+#[test]
+fn a_crash_loop_is_reported_but_orderly_restarts_are_not() {
+    script(&Cluster::start(1, []), include_str!("false_health/crashes.sh"));
+}

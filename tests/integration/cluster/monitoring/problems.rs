@@ -116,6 +116,7 @@ fn the_problems_of_nodes_have_the_thresholds_of_their_alerts() {
     agrees("KeelfsDiskHangs", "== 1", [0, 1], metric("keelfs_disk_hangs"));
     agrees("KeelfsDataMissing", "> 0", [0, 1], metric("keelfs_data_missing{reason=\"\"}"));
     agrees("KeelfsDiskUnusable", "> 0", [0, 1], metric("keelfs_disk_unusable{reason=\"\"}"));
+    agrees("KeelfsCrashes", ">= 3", [2, 3], metric("keelfs_crashes"));
     agrees("KeelfsMountDown", "> 0", [0, 1], metric("keelfs_mount_down{reason=\"\"}"));
     for (kept, enough) in [(0, GIB), (9 * GIB, 9 * GIB)] {
         let threshold = "< clamp_min(keelfs_witness_kept_bytes, 1 * 2^30)";

@@ -1,0 +1,77 @@
+//! Counts how often the node has ended in a row without being stopped.
+//!
+//! For example, the OOM killer ends the node every few minutes, and systemd starts it again after two seconds. No check
+//! of the cluster sees the node down. So each start leaves a mark, and an orderly stop removes it. A start that finds the
+//! mark follows a crash. Restarts for an upgrade or a reboot do not count, however many there are.
+//!
+//! The mark follows the process id in the file `lock`. That file has its block already, so a full disk does not matter.
+//! The mark is only a hint: it is not synced, other releases ignore it, and a missing or damaged mark counts as none.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+/// A node that has run for so long has recovered.
+const RECOVERY_TIME: Duration = Duration::from_secs(3600);
+const LOCK: &str = "lock";
+/// The process id has the bytes before.
+const MARK_OFFSET: usize = 20;
+const MARK_BYTES: usize = 44;
+
+/// The crashes before this start.
+#[derive(Clone, Copy)]
+pub(super) struct Crashes {
+    count: u64,
+    started: Instant,
+}
+
+impl Crashes {
+    /// The caller must hold the lock of the directory.
+    pub fn mark_start(data: &Path) -> Crashes {
+        let now_seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let content = std::fs::read_to_string(data.join(LOCK)).unwrap_or_default();
+        let count = count_after(content.get(MARK_OFFSET..).unwrap_or_default(), now_seconds);
+        write_mark(data, &format!("{count} {now_seconds}"));
+        Crashes { count, started: Instant::now() }
+    }
+
+    pub fn recent(self) -> u64 {
+        if self.started.elapsed() < RECOVERY_TIME { self.count } else { 0 }
+    }
+}
+
+pub(super) fn mark_stop(data: &Path) {
+    write_mark(data, "");
+}
+
+/// A mark has the number of crashes before its start, and the time of that start.
+fn count_after(mark: &str, now_seconds: u64) -> u64 {
+    let Some((count, started)) = mark.trim().split_once(' ') else { return 0 };
+    let (Ok(count), Ok(started)) = (count.parse::<u64>(), started.parse()) else { return 0 };
+    let had_recovered = now_seconds.abs_diff(started) >= RECOVERY_TIME.as_secs();
+    if had_recovered { 1 } else { count.saturating_add(1) }
+}
+
+fn write_mark(data: &Path, mark: &str) {
+    let path = data.join(LOCK);
+    let padded = format!("{mark:>MARK_BYTES$}");
+    let file = OpenOptions::new().write(true).open(&path);
+    if let Err(error) = file.and_then(|file| file.write_all_at(padded.as_bytes(), MARK_OFFSET as u64)) {
+        tracing::debug!("cannot write to {}, so crashes may be miscounted: {error}", path.display());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crashes_add_up_until_the_node_has_run_for_an_hour() {
+        assert_eq!(count_after("  2 1000", 1000 + 3599), 3);
+        assert_eq!(count_after("  2 1000", 1000 + 3600), 1);
+        for mark in ["", "    ", "2", "two 1000", "\0\0\0"] {
+            assert_eq!(count_after(mark, 1000), 0, "{mark:?}");
+        }
+    }
+}
