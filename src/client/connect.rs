@@ -42,9 +42,14 @@ impl Client {
 
     /// A client with a session that is named after this process and its purpose.
     pub(crate) fn with_session(nodes: &proxy::Client, purpose: &str, timeout: Duration) -> Client {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        Client::new(nodes.proxy(&format!("{}, process {}, {purpose}", host.trim(), std::process::id())), timeout)
+        Client::new(nodes.proxy(&session_label(std::process::id(), purpose)), timeout)
     }
+}
+
+/// How a process of this machine appears in `keelfs sessions`.
+pub(crate) fn session_label(pid: u32, purpose: &str) -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{}, process {pid}, {purpose}", host.trim())
 }
 
 impl ConnectOptions {

@@ -47,6 +47,7 @@ mod write;
 pub use crate::fs::FileKind;
 pub use calls::Client;
 pub use connect::ConnectOptions;
+pub(crate) use connect::session_label;
 pub use diff::{Difference, DifferenceKind};
 pub use error::{Error, ErrorKind, Result};
 pub use lock::{Lock, LockOptions};

@@ -16,7 +16,7 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host::mounts::is_remounting;
 use crate::machine::process::children::{Daemon, Detached, Service, last_lines};
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
-use crate::monitor::metrics::report_own_mount;
+use crate::monitor::metrics::{MountProcess, OwnMount, report_own_mount};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::ffi::OsStr;
@@ -47,23 +47,34 @@ enum Served {
     },
 }
 
+impl Served {
+    fn process(&self) -> MountProcess {
+        match self {
+            Served::Found(server) => MountProcess { pid: server.pid, is_older_than_node: true },
+            Served::Started { child, .. } => MountProcess { pid: child.id(), is_older_than_node: false },
+        }
+    }
+}
+
 /// What the node last knew of its mount.
 struct LastAttempt {
     /// Without symlinks, once they are resolved.
     path: PathBuf,
+    /// `None`: it has ended.
+    process: Option<MountProcess>,
     error: Option<String>,
 }
 
 impl LastAttempt {
-    /// Why the mount does not work now. Somebody else may have mounted the directory since the attempt.
-    fn failure(&mut self) -> Option<String> {
+    /// Somebody else may have mounted the directory since the attempt.
+    fn check(&mut self) -> OwnMount {
         let mount = mounted_at(&self.path);
         if mount.as_ref().is_some_and(is_announced) {
             self.error = None;
-            return None;
+            return self.process.map_or(OwnMount::Foreign, OwnMount::Served);
         }
         let state = if mount.is_some() { "it has not reached the cluster yet" } else { "nothing is mounted there" };
-        Some(self.error.clone().unwrap_or(state.into()))
+        OwnMount::Down(self.error.clone().unwrap_or(state.into()))
     }
 }
 
@@ -146,13 +157,14 @@ impl NodeMount {
     async fn keep_mounted(mut self, started: &Notify) {
         // The signal may arrive before this task has noticed the unmount.
         let mut requests = signal(SignalKind::user_defined1());
-        let last = Arc::new(Mutex::new(LastAttempt { path: self.path.clone(), error: None }));
+        let last = Arc::new(Mutex::new(LastAttempt { path: self.path.clone(), process: None, error: None }));
         let reported = last.clone();
-        report_own_mount(move || reported.lock().failure());
+        report_own_mount(move || reported.lock().check());
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let since = Instant::now();
             let ended = self.until_ended(started, &last).await;
+            last.lock().process = None;
             last.lock().error = ended.as_ref().err().map(|why| why.message.replace("\n    ", ": "));
             let path = self.path.display();
             if since.elapsed() > RETRY_DELAY_MAX {
@@ -184,6 +196,7 @@ impl NodeMount {
         started.notify_one();
         let (path, served) = served?;
         last.lock().path.clone_from(&path);
+        last.lock().process = Some(served.process());
         self.path = path;
         let (mut child, log_from) = match served {
             Served::Found(server) => {

@@ -2,6 +2,7 @@
 
 use super::problem::{Problem, Severity};
 use super::report::NodeReport;
+use crate::monitor::metrics::MOUNT_IS_SILENT;
 use crate::raft::{Roster, RosterEntry, ScrubStatus, TargetRole};
 use crate::text::size;
 use std::collections::BTreeSet;
@@ -139,9 +140,14 @@ fn of_witness(report: &NodeReport) -> Option<Problem> {
 }
 
 fn of_mount(report: &NodeReport) -> Option<Problem> {
-    let what = format!("its mount at {} is down: {}", report.mount.as_ref()?.display(), report.mount_failure.as_ref()?);
-    let advice = "to mount again, restart the node, as with `systemctl restart keelfs`. If it needs no mount, first \
-                  remove its setting `mount`, or --mount";
+    let why = report.mount_failure.as_ref()?;
+    let what = format!("its mount at {} is down: {why}", report.mount.as_ref()?.display());
+    let advice = if why == MOUNT_IS_SILENT {
+        "if this lasts, programs there hang: run `keelfs doctor` on its machine"
+    } else {
+        "to mount again, restart the node, as with `systemctl restart keelfs`. If it needs no mount, first remove its \
+         setting `mount`, or --mount"
+    };
     (!report.shutting_down).then(|| Problem::warning("mount-down", what, advice))
 }
 

@@ -8,7 +8,7 @@ use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::witnesses::{WitnessReport, is_witness};
 use super::work::value;
-use crate::monitor::metrics::{CRASHES, DATA_MISSING, DISK_UNUSABLE};
+use crate::monitor::metrics::{CRASHES, DATA_MISSING, DISK_UNUSABLE, MOUNT_DOWN};
 use crate::net::{NetError, NodeAddress, NodeId};
 use crate::proxy::{Client as ClusterClient, NodeStatus};
 use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
@@ -216,7 +216,7 @@ impl NodeReport {
         };
         let format = |name| number(name).map(|format| format as u32);
         NodeReport {
-            mount_failure: reason(metrics, "keelfs_mount_down"),
+            mount_failure: reason(metrics, MOUNT_DOWN),
             crashes: number(CRASHES),
             data_missing: reason(metrics, DATA_MISSING),
             disk_unusable: reason(metrics, DISK_UNUSABLE),

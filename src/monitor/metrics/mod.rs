@@ -24,7 +24,7 @@ mod upkeep;
 pub use mount::mount_metrics;
 pub(crate) use node::CRASHES;
 pub use node::NodeMetrics;
-pub(crate) use own_mount::report_own_mount;
+pub(crate) use own_mount::{MOUNT_DOWN, MOUNT_IS_SILENT, MountProcess, OwnMount, report_own_mount};
 pub(crate) use storage::{DATA_MISSING, DISK_UNUSABLE, StorageFault};
 
 use axum::Router;

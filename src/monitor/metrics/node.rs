@@ -100,7 +100,7 @@ impl NodeMetrics {
             writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &id)])?;
             let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
             writer.gauge(CRASHES, help, (node.crashes)())?;
-            own_mount::write(writer)?;
+            compute(|| own_mount::write(writer, &state, node.replica.start_noted().log_end))?;
             raft(writer, &status, &node)?;
             members(writer, &node.replica, &gauges)?;
             writer.gauge(

@@ -1,20 +1,76 @@
-//! Whether the mount beside the node works. A mount that cannot start has no metrics of its own.
+//! Whether the mount beside the node works. A mount that cannot start, or that hangs, has no metrics of its own.
+//!
+//! The node sends no request to the mount, because a thread that waits in a hanging mount would keep the node from
+//! ending. It looks at the mount's session instead. A live mount renews its session, and replaces one that has ended. A
+//! mount that no program has used has no session, so its hang stays unnoticed.
 
 use super::text::Writer;
+use crate::client::session_label;
+use crate::fs::{Answer, LogIndex, Query, SessionEntry, SessionId, State};
+use crate::monitor::silence::is_silent;
+use parking_lot::Mutex;
 use std::fmt::Result;
 use std::sync::OnceLock;
 
-type Check = Box<dyn Fn() -> Option<String> + Send + Sync>;
+pub(crate) const MOUNT_DOWN: &str = "keelfs_mount_down";
+/// The reason of [`MOUNT_DOWN`] while the mount's process runs.
+pub(crate) const MOUNT_IS_SILENT: &str = "its process runs, but no longer answers the cluster";
+
+/// What the node's process knows of its mount.
+pub(crate) enum OwnMount {
+    Down(String),
+    Served(MountProcess),
+    /// Somebody else has mounted the directory.
+    Foreign,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct MountProcess {
+    pub pid: u32,
+    pub is_older_than_node: bool,
+}
+
+type Check = Box<dyn Fn() -> OwnMount + Send + Sync>;
 
 /// The mount is a child of the process, and the node knows nothing of it.
 static CHECK: OnceLock<Check> = OnceLock::new();
+/// The last mount process that was seen with a session, and the label of that session. The name of the machine is part
+/// of the label, and may change.
+static KNOWN_LABEL: Mutex<Option<(u32, String)>> = Mutex::new(None);
 
-/// `failure` says why the mount does not work now, and must not wait for the mount.
-pub fn report_own_mount(failure: impl Fn() -> Option<String> + Send + Sync + 'static) {
-    CHECK.get_or_init(|| Box::new(failure));
+/// `check` must not wait for the mount.
+pub(crate) fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'static) {
+    CHECK.get_or_init(|| Box::new(check));
 }
 
-pub fn write(writer: &mut Writer) -> Result {
-    let failure = CHECK.get().and_then(|check| check());
-    writer.fault("keelfs_mount_down", "1 while the mount beside this node does not work", failure)
+/// `log_end`: the last entry of the node's log at its start.
+pub fn write(writer: &mut Writer, state: &State, log_end: LogIndex) -> Result {
+    let failure = match CHECK.get().map(|check| check()) {
+        Some(OwnMount::Down(why)) => Some(why),
+        Some(OwnMount::Served(process)) if hangs(process, state, log_end) => Some(MOUNT_IS_SILENT.into()),
+        _ => None,
+    };
+    writer.fault(MOUNT_DOWN, "1 while the mount beside this node does not work", failure)
+}
+
+fn hangs(process: MountProcess, state: &State, log_end: LogIndex) -> bool {
+    let mut known = KNOWN_LABEL.lock();
+    let known_label = known.clone().filter(|(pid, _)| *pid == process.pid).map(|(_, label)| label);
+    let label = known_label.clone().unwrap_or_else(|| session_label(process.pid, "mount "));
+    // Before a power failure, another mount may have had the same process id, and its session may still exist.
+    let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end.0) };
+    let Some(session) = newest_session(state, &label, after) else { return known_label.is_some() };
+    *known = Some((process.pid, label));
+    is_silent(&session)
+}
+
+fn newest_session(state: &State, label_start: &str, mut after: SessionId) -> Option<SessionEntry> {
+    let mut newest = None;
+    while let Ok(Answer::Sessions(page)) = state.answer(&Query::Sessions { after, limit: u32::MAX })
+        && let Some(last) = page.last()
+    {
+        after = last.session;
+        newest = page.into_iter().rfind(|session| session.label.starts_with(label_start)).or(newest);
+    }
+    newest
 }

@@ -17,3 +17,8 @@ fn a_disk_without_inodes_is_reported_and_does_not_end_its_node() {
 fn a_crash_loop_is_reported_but_orderly_restarts_are_not() {
     script(&Cluster::start(1, []), include_str!("false_health/crashes.sh"));
 }
+
+#[test]
+fn a_hanging_mount_is_reported_and_the_remedy_frees_its_programs() {
+    script(&Cluster::start(1, []), include_str!("false_health/hang.sh"));
+}

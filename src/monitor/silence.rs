@@ -1,0 +1,12 @@
+//! Tells the session of a dead or hanging client from that of an idle one.
+
+use crate::fs::SessionEntry;
+use crate::limits::SESSION_TTL_NS;
+use crate::timing::REST_TIME_MAX;
+use std::time::Duration;
+
+/// Whether a live client would have renewed this session by now. A mount that holds nothing renews seldom.
+pub(super) fn is_silent(session: &SessionEntry) -> bool {
+    let limit = if session.locked > 0 { Duration::from_nanos(SESSION_TTL_NS) } else { REST_TIME_MAX };
+    Duration::from_nanos(session.idle_ns) >= limit
+}
