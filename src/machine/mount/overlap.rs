@@ -76,6 +76,20 @@ pub fn announced_devices() -> BTreeSet<Device> {
     String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
 }
 
+/// Whether this process holds the socket of the mount. Its arguments would not show that: after a lazy unmount, several
+/// processes have the same mount point.
+pub fn is_served_by(mount: &table::MountEntry, pid: u32) -> bool {
+    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
+    let name = format!(" @keelfs/{}/", mount.device);
+    let sockets = String::from_utf8_lossy(&sockets);
+    // The inode of a socket is the field before its name.
+    let inode = sockets.lines().find_map(|line| line.split_once(&name)?.0.rsplit(' ').next());
+    let Some(inode) = inode else { return false };
+    let socket = PathBuf::from(format!("socket:[{inode}]"));
+    let Ok(descriptors) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
+    descriptors.flatten().any(|descriptor| descriptor.path().read_link().is_ok_and(|target| target == socket))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

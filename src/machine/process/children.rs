@@ -132,6 +132,12 @@ impl Daemon {
         Path::new(installed).is_file() && fs::read(running).ok() != fs::read(installed).ok()
     }
 
+    /// Whether a signal such as SIGSTOP has stopped the process.
+    pub fn is_stopped(&self) -> bool {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
+        proc::field(&status, "State:") == Some("T (stopped)")
+    }
+
     /// The pidfd becomes readable when the last thread has exited, and all files are closed. The command line vanishes
     /// earlier, while the process still has its port and its data directory.
     fn runs(&self) -> bool {

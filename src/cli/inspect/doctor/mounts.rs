@@ -9,6 +9,7 @@ use crate::machine::host::export::{Export, TLS_OPTION};
 use crate::machine::host::fstab::{self, FSTAB};
 use crate::machine::host::{containers, manager, units};
 use crate::machine::mount::options::mount_options;
+use crate::machine::mount::overlap::is_served_by;
 use crate::machine::mount::points::{self, Found};
 use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children::{Daemon, Service};
@@ -48,6 +49,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
         let failed = |_| CHECK.skipped("the check of a mount has failed");
         judged.into_iter().map(|judged| judged.join().unwrap_or_else(failed)).collect()
     });
+    findings.extend(check_detached(&servers));
     let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
     if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
@@ -170,15 +172,45 @@ fn judge(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
             format!("restore the source if it is missing. If this finding stays, {renew}"),
         ),
         Health::Unreachable => CHECK.skipped(format!("this user cannot access {shown}")),
-        Health::Silent => CHECK.bad(
-            format!("{shown} does not respond"),
-            format!(
-                "programs there wait: see `keelfs status`, and the log of the mount. If it still waits a minute after \
-                 the cluster works again, its process is stopped or hangs: run `keelfs umount --lazy {shown}`, and \
-                 mount it again"
-            ),
-        ),
+        Health::Silent => CHECK.bad(format!("{shown} does not respond"), remedy_for_silence(path, wanted, servers)),
     }
+}
+
+/// A lazy unmount would not do: the programs would go on waiting in the detached mount.
+fn remedy_for_silence(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> String {
+    let server =
+        table::mounted_at(path).and_then(|mount| servers.iter().find(|server| is_served_by(&mount, server.pid)));
+    let end_it = match server {
+        Some(server) if server.is_stopped() => return remedy_for_stop(server),
+        Some(server) => format!("run `kill -KILL {}`", server.pid),
+        None => "find it with `pgrep -a keelfs`, and end it with SIGKILL".into(),
+    };
+    let afterwards = match wanted {
+        Some(wanted) if wanted.is_of_node => "The node then mounts again".into(),
+        _ => format!("Then run `keelfs umount --lazy {}`, and mount it again", shell_word(path)),
+    };
+    format!(
+        "programs there wait: see `keelfs status`, and the log of the mount. If it still waits a minute after the \
+         cluster works again, its process hangs: {end_it}. The waiting programs then get errors, and changes that \
+         write-behind has not sent are lost. {afterwards}"
+    )
+}
+
+fn remedy_for_stop(server: &Daemon) -> String {
+    format!("its process is stopped, so programs there wait: run `kill -CONT {}`", server.pid)
+}
+
+/// After a lazy unmount, no path leads to a mount, but programs may still wait in it.
+fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
+    let mounts = table::mounts();
+    let mut findings = Vec::new();
+    for server in servers.iter().filter(|server| server.is_stopped()) {
+        if !mounts.iter().any(|mount| mount.is_ours() && is_served_by(mount, server.pid)) {
+            let found = format!("the mount of process {} does not respond", server.pid);
+            findings.push(CHECK.bad(found, remedy_for_stop(server)));
+        }
+    }
+    findings
 }
 
 fn check_options(options: &str) -> ExitResult {

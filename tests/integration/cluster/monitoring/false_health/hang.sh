@@ -22,3 +22,11 @@ exits_with 5 keelfs status --wait 0
 # A waiter ends the session of the mount.
 keelfs lock /lock -- true
 refused 'no longer answers the cluster' keelfs status --check
+
+echo waiting >mnt/file &
+writer=$!
+refused "run \`kill -CONT $mount\`" keelfs doctor --data data
+keelfs umount --lazy "$PWD/mnt"
+refused "run \`kill -CONT $mount\`" keelfs doctor --data data
+kill -CONT "$mount"
+soon exits_with 1 kill -0 "$writer"
