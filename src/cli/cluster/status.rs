@@ -4,7 +4,7 @@ use crate::cli::args::DirArgs;
 use crate::cli::find;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::machine::cluster::status::{report, restart_advice};
+use crate::machine::cluster::status::{DEAD_MOUNT, dead_mount_problem, dead_mounts, report, restart_advice};
 use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
 use crate::monitor::health::leader;
@@ -12,8 +12,15 @@ use crate::monitor::health::leader;
 /// `keelfs cluster status`
 pub fn status(args: DirArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.dir)?;
-    let reports = report(&cluster)?;
+    let mut reports = report(&cluster)?;
+    let dead = dead_mounts(&cluster);
+    for report in reports.iter_mut().filter(|report| dead.iter().any(|(node, _)| *node == report.id)) {
+        report.mount_failure = Some(DEAD_MOUNT.into());
+    }
     output.show(&reports, || table(&reports))?;
+    for (node, path) in dead {
+        warn(&dead_mount_problem(&cluster, node, &path).to_string());
+    }
     if leader(&reports).is_none() {
         let up = reports.iter().filter(|report| report.responds()).count();
         let all = reports.len();

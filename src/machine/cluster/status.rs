@@ -7,13 +7,16 @@ use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::process::runtime::block_on;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{NodeReport, gather, with_lags};
-use std::path::Path;
+use crate::monitor::health::{NodeReport, Problem, gather, with_lags};
+use crate::net::NodeId;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 /// How long a node may take to report the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The [`NodeReport::mount_failure`] of a dead mount.
+pub const DEAD_MOUNT: &str = "its process has ended";
 
 /// The status of each node, with its process and its mount on this machine.
 pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
@@ -56,6 +59,22 @@ pub fn restart_advice(cluster: &ClusterDir, reports: &[NodeReport]) -> Option<St
 
 pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
     Daemon::find(&Service::Node(cluster.data(node.id)))
+}
+
+/// The mount points whose process was killed. No node mounts them again.
+pub fn dead_mounts(cluster: &ClusterDir) -> Vec<(NodeId, PathBuf)> {
+    let mounts = cluster.nodes().filter_map(|node| Some((node.id, node.mount.clone()?)));
+    mounts.filter(|(_, path)| is_dead_mount(cluster, path)).collect()
+}
+
+fn is_dead_mount(cluster: &ClusterDir, path: &Path) -> bool {
+    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && probe::health(path) == Health::Dead
+}
+
+/// What is wrong with one of the [`dead_mounts`].
+pub fn dead_mount_problem(cluster: &ClusterDir, node: NodeId, path: &Path) -> Problem {
+    let what = format!("its mount at {} is down: {DEAD_MOUNT}", path.display());
+    Problem::warning("mount-down", what, format!("to mount again, run `{}`", cluster.command("start"))).at(node)
 }
 
 /// The process of this cluster's mount at this path, if it runs.

@@ -37,6 +37,15 @@ impl State {
             Some(Severity::Notice) | None => State::Healthy,
         }
     }
+
+    /// The first words of a summary.
+    pub(crate) fn verdict(self) -> &'static str {
+        match self {
+            State::Healthy => "healthy",
+            State::Attention => "needs attention",
+            State::Unavailable => "unavailable",
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -64,7 +73,7 @@ impl Problem {
         Problem { severity: Severity::Notice, ..Problem::warning(name, what, advice) }
     }
 
-    pub(super) fn at(self, node: NodeId) -> Problem {
+    pub(crate) fn at(self, node: NodeId) -> Problem {
         Problem { node: Some(node), ..self }
     }
 

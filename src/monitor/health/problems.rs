@@ -89,11 +89,7 @@ pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
 
 /// How safe the cluster is, and how much can still be stored.
 pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
-    let verdict = match State::of(&problems(reports, roster)) {
-        State::Healthy => "healthy",
-        State::Attention => "needs attention",
-        State::Unavailable => "unavailable",
-    };
+    let verdict = State::of(&problems(reports, roster)).verdict();
     let mut parts = vec![verdict.to_string()];
     parts.extend(may_fail(reports, roster).map(|may_fail| match may_fail {
         0 if !Readiness::of(reports, roster).has_majority() => "no majority can store new data".into(),

@@ -61,6 +61,15 @@ impl Overview {
         self.nodes.iter().map(|node| &node.report).find(|report| report.id == id)
     }
 
+    /// Add a problem that only the caller's machine can see.
+    pub(crate) fn add_problem(&mut self, problem: Problem) {
+        self.problems.push(problem);
+        self.problems.sort_by_key(|problem| problem.severity);
+        let state = State::of(&self.problems);
+        self.summary = self.summary.replacen(self.state.verdict(), state.verdict(), 1);
+        self.state = state;
+    }
+
     /// The caller has got no answer from a majority, whatever the nodes believe.
     pub(crate) fn note_missing_majority(&mut self) {
         if self.state != State::Unavailable {

@@ -35,7 +35,7 @@ impl Verdict {
         let look = async {
             // This looks up names and reads files, and both can hang.
             let remote = spawn_blocking(move || find::cluster(&shortened)).await;
-            remote.context(|| "cannot find the cluster".into())??.confirmed_overview().await
+            super::overview(&remote.context(|| "cannot find the cluster".into())??).await
         };
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
         let (overview, _) = timeout(args.timeout / 10 * 9, look).await.unwrap_or(Err(late))?;

@@ -22,3 +22,8 @@ fn a_crash_loop_is_reported_but_orderly_restarts_are_not() {
 fn a_hanging_mount_is_reported_and_the_remedy_frees_its_programs() {
     script(&Cluster::start(1, []), include_str!("false_health/hang.sh"));
 }
+
+#[test]
+fn a_killed_mount_of_a_trial_cluster_is_reported() {
+    script(&Cluster::start(1, [1]), include_str!("false_health/trial.sh"));
+}
