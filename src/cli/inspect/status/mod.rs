@@ -84,9 +84,14 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     let (overview, has_majority) = overview(&remote).await?;
     let reports: Vec<NodeReport> = overview.nodes.iter().map(|node| node.report.clone()).collect();
     output.show(&reports, || table(&reports))?;
-    // The error below reports a missing majority.
-    for problem in overview.problems.iter().filter(|problem| has_majority || problem.severity != Severity::Critical) {
-        warn(&overview.describe(problem));
+    for problem in &overview.problems {
+        match problem.severity {
+            // The error below reports that.
+            Severity::Critical if !has_majority => {}
+            Severity::Critical | Severity::Warning => warn(&overview.describe(problem)),
+            // cron mails whatever a probe writes to standard error.
+            Severity::Notice => output.print_text(&overview.describe(problem))?,
+        }
     }
     if !reports.iter().all(NodeReport::responds)
         && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster)
@@ -97,7 +102,7 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     if !has_majority {
         return Err(no_majority(&reports));
     }
-    warn_of_awaited(&remote).await;
+    show_awaited(&remote, output).await?;
     for (node, progress) in reports.iter().filter_map(|report| Some((report.label(), report.progress()?))) {
         output.print_text(&format!("{node} is {progress}"))?;
     }
@@ -126,16 +131,17 @@ async fn overview(remote: &Remote) -> ExitResult<(Overview, bool)> {
 }
 
 /// A program that waits for a dead holder gets only an error number.
-async fn warn_of_awaited(remote: &Remote) {
-    let Ok(tree) = remote.tree().await else { return };
+async fn show_awaited(remote: &Remote, output: Output) -> ExitResult {
+    let Ok(tree) = remote.tree().await else { return Ok(()) };
     for lent in tree.delegations().await.unwrap_or_default() {
         if let Some(path) = lent.awaited.as_deref().map(for_stdout) {
-            warn(&format!(
-                "clients wait for {path}, until session {} returns it; see `keelfs sessions`",
-                lent.session.0
-            ));
+            let session = lent.session.0;
+            output.print_text(&format!(
+                "clients wait for {path}, until session {session} returns it; see `keelfs sessions`"
+            ))?;
         }
     }
+    Ok(())
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {

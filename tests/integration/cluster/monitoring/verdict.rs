@@ -34,3 +34,13 @@ fn a_machine_that_shuts_down_is_no_spare() {
     runtime.block_on(notice.close());
     cluster.tool(&["status", "--wait"]).expect_success();
 }
+
+#[test]
+fn the_probe_of_a_healthy_cluster_writes_no_error() {
+    let cluster = Cluster::start(2, []);
+    cluster.tool(&["status", "--wait"]).expect_success();
+    let shown = cluster.tool(&["status"]).expect_success();
+    assert!(shown.stdout.contains("with two nodes, none may fail"), "{}", shown.stdout);
+    assert_eq!(shown.stderr, "");
+    assert_eq!(cluster.tool(&["status", "--json"]).expect_success().stderr, "");
+}
