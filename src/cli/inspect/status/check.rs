@@ -1,14 +1,16 @@
 //! `keelfs status --check` and `--wait`: the verdict for monitoring systems, cron and scripts.
 
-use super::news;
+use super::message::{self, Item};
+use super::news::Memory;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, duration};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::process::within;
-use crate::monitor::health::{Member, Problem, State};
+use crate::monitor::health::{Member, Overview, Problem, State};
 use serde::Serialize;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -22,7 +24,7 @@ struct Verdict {
     problems: Vec<Problem>,
     /// The problems, for people.
     #[serde(skip)]
-    lines: Vec<String>,
+    items: Vec<Item>,
     #[serde(skip)]
     are_all_ready: bool,
 }
@@ -43,7 +45,7 @@ impl Verdict {
         let is_known = overview.problems.iter().all(|problem| problem.name != "no-metrics");
         Ok(Verdict {
             are_all_ready: is_known && overview.state != State::Unavailable && overview.nodes.iter().all(is_ready),
-            lines: overview.problems.iter().map(|problem| overview.describe(problem)).collect(),
+            items: overview.problems.iter().map(|problem| item(&overview, problem)).collect(),
             state: overview.state,
             summary: overview.summary,
             problems: overview.problems,
@@ -55,15 +57,29 @@ impl Verdict {
         Verdict {
             state: State::Unavailable,
             summary: "unavailable; no answer from the cluster".into(),
-            lines: vec![format!("{}\n{}", problem.what, problem.advice)],
+            items: vec![Item { what: problem.what.replace('\n', "; "), advice: problem.advice.clone() }],
             problems: vec![problem],
             are_all_ready: false,
         }
     }
 
     fn print(&self, output: Output) -> ExitResult {
-        output.show(self, || self.lines.iter().fold(self.summary.clone(), |text, line| text + "\n" + line))
+        output.show(self, || message::complete(self.state, &self.summary, &Vec::from_iter(&self.items)))
     }
+
+    /// `order`: the positions of the problems, the newest first.
+    fn print_news(&self, order: &[usize], output: Output) -> ExitResult {
+        let items: Vec<&Item> = order.iter().map(|position| &self.items[*position]).collect();
+        output.show(self, || message::short(self.state, &self.summary, &items))
+    }
+}
+
+fn item(overview: &Overview, problem: &Problem) -> Item {
+    let what = match problem.node.and_then(|node| overview.report(node)) {
+        Some(node) => format!("{}: {}", node.label(), problem.what),
+        None => problem.what.clone(),
+    };
+    Item { what, advice: problem.advice.clone() }
 }
 
 /// Exits as monitoring plugins do: with 1 for a warning, and with 2 for anything worse.
@@ -84,16 +100,35 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
         verdict.print(output)?;
         return Ok(verdict.state);
     };
-    let hangs = ExitError::failed(format!("{} does not respond: give --news a file in /run", file.display()));
-    let print_news = move || {
-        let mut memory = news::Memory::load(&file)?;
-        if memory.observe(verdict.state, &verdict.problems, after) {
-            verdict.print(output)?;
-        }
-        memory.save(&file)?;
-        Ok(memory.state)
+    let deadline = begun + remote.timeout;
+    let loaded = use_file(&file, deadline, Memory::load);
+    let order = loaded.as_ref().unwrap_or(&Memory::default()).newest_first(&verdict.problems);
+    // Without its file, each check is news, so that the error does not hide the verdict.
+    let mut memory = match loaded {
+        Ok(memory) => memory,
+        Err(why) => return verdict.print_news(&order, output).and(Err(why)),
     };
-    within(remote.timeout.saturating_sub(begun.elapsed()), print_news).unwrap_or(Err(hangs))
+    let has_news = memory.observe(verdict.state, &verdict.problems, after);
+    if has_news {
+        verdict.print_news(&order, output)?;
+    }
+    let state = memory.state;
+    let saved = use_file(&file, deadline, move |file| memory.save(file));
+    if saved.is_err() && !has_news {
+        verdict.print_news(&order, output)?;
+    }
+    saved.map(|()| state)
+}
+
+/// The file of `--news` may be on a disk or a mount that hangs.
+fn use_file<T: Send + 'static>(
+    file: &Path,
+    deadline: Instant,
+    work: impl FnOnce(&Path) -> ExitResult<T> + Send + 'static,
+) -> ExitResult<T> {
+    let hangs = ExitError::failed(format!("{} does not respond: give --news a file in /run", file.display()));
+    let file = file.to_owned();
+    within(deadline.saturating_duration_since(Instant::now()), move || work(&file)).unwrap_or(Err(hangs))
 }
 
 /// Other problems, such as a failed backup, are no reason to delay a reboot or an upgrade.
@@ -116,7 +151,8 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
             return Err(ExitError::new(Exit::Unavailable, why));
         }
         if !verdict.are_all_ready && !has_told_why {
-            warn(&format!("waiting for all nodes to be ready:\n{}", verdict.lines.join("\n")));
+            let lines: Vec<String> = verdict.items.iter().map(Item::line).collect();
+            warn(&format!("waiting for all nodes to be ready:\n{}", lines.join("\n")));
             has_told_why = true;
         }
         were_all_ready = verdict.are_all_ready;

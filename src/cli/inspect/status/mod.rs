@@ -1,6 +1,7 @@
 //! `keelfs status`, and how a table of nodes looks.
 
 mod check;
+mod message;
 mod news;
 
 use crate::cli::args::{RemoteArgs, StatusArgs};

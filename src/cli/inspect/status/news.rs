@@ -7,6 +7,7 @@
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::monitor::health::{Problem, Severity, State};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -42,9 +43,23 @@ impl Memory {
         fs::write(file, serde_json::to_vec(self).context(action)?).context(action)
     }
 
+    /// The positions of these problems: first those that the last message did not have, then the others, then the
+    /// notices. Among equally severe new problems, the one that most checks have seen has caused the message.
+    pub fn newest_first(&self, problems: &[Problem]) -> Vec<usize> {
+        let keys = keys(problems);
+        let mut positions: Vec<usize> = (0..problems.len()).collect();
+        positions.sort_by_key(|position| match &keys[*position] {
+            Some(key) if !self.told.contains(key) => {
+                (0, problems[*position].severity, Reverse(self.differences.get(key).copied()))
+            }
+            _ => (1, problems[*position].severity, Reverse(None)),
+        });
+        positions
+    }
+
     /// Count one check. Returns whether its result must be told.
     pub fn observe(&mut self, state: State, problems: &[Problem], checks_min: u32) -> bool {
-        let present = keys(problems);
+        let present: BTreeSet<String> = keys(problems).into_iter().flatten().collect();
         // A problem that comes and goes, as in a crash loop, must be told once. So a check without the problem takes
         // back only one count, but a check with a problem that was told takes back all. A node that only changes from
         // one new problem to another has not recovered.
@@ -68,15 +83,20 @@ impl Memory {
     }
 }
 
-/// `NAME NODE NUMBER` of each problem but the notices. The texts would not do, because their figures change.
-fn keys(problems: &[Problem]) -> BTreeSet<String> {
+/// `NAME NODE NUMBER` of each problem; `None` for a notice. The texts would not do, because their figures change.
+fn keys(problems: &[Problem]) -> Vec<Option<String>> {
     let mut counts = BTreeMap::new();
-    let key = |problem: &Problem| {
+    let mut keys = Vec::new();
+    for problem in problems {
+        if problem.severity == Severity::Notice {
+            keys.push(None);
+            continue;
+        }
         let number = counts.entry((problem.name, problem.node)).or_insert(0);
         *number += 1;
-        format!("{} {} {number}", problem.name, problem.node.unwrap_or(0))
-    };
-    problems.iter().filter(|problem| problem.severity != Severity::Notice).map(key).collect()
+        keys.push(Some(format!("{} {} {number}", problem.name, problem.node.unwrap_or(0))));
+    }
+    keys
 }
 
 fn node_of(key: &str) -> Option<&str> {
@@ -97,6 +117,15 @@ mod tests {
         let mut has_news =
             |nodes: &str| memory.observe(State::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
         checks.split(' ').zip(1..).filter(|(nodes, _)| has_news(nodes)).map(|(_, number)| number).collect()
+    }
+
+    #[test]
+    fn the_problem_that_causes_a_message_comes_first() {
+        let [old, passing, new] = ["old", "passing", "new"].map(|name| Problem::warning(name, "", ""));
+        let mut memory = Memory::default();
+        assert!(memory.observe(State::Attention, std::slice::from_ref(&old), 1));
+        assert!(!memory.observe(State::Attention, &[old.clone(), new.clone()], 2));
+        assert_eq!(memory.newest_first(&[old, passing, new, Problem::notice("notice", "", "")]), [2, 1, 0, 3]);
     }
 
     #[test]

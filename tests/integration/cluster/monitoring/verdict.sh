@@ -43,7 +43,7 @@ no_match . mail push
 is 3 grep -c . ping
 touch offline
 pass_minutes 1
-grep 'node 3: .*keelfs cluster restart 3' mail
+head -n 1 mail | grep '^needs attention; node 3: .*keelfs cluster restart 3'
 rm offline
 pass_minutes 6
 no_match . mail ping
@@ -73,6 +73,7 @@ echo precious >other
 mkfifo pipe
 for file in other pipe . missing/file; do
     says "$file" exits_with 2 keelfs status --check --news "$file"
+    head -n 1 said | grep '^needs attention; .*of its quota'
 done
 is precious cat other
 exits_with 2 keelfs status --check --tls missing
