@@ -6,6 +6,7 @@ use super::json::{encoded, json};
 use crate::client::Client;
 use crate::fs::{Ino, LockEntry, LockMode, LockStatus, SessionId};
 use crate::monitor::health;
+use crate::monitor::silence::is_silent;
 use crate::proxy::ask::{self, LockedFiles};
 use crate::text::printable;
 use axum::extract::State;
@@ -51,6 +52,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         let rates = report.map(|report| report.rates).unwrap_or_default();
         json!({
             "client": client(session.session), "idle_seconds": session.idle_ns / 1_000_000_000, "locked_files": session.locked,
+            "silent": is_silent(session),
             "release": report.and_then(|report| report.release.as_ref()),
             "options": report.and_then(|report| report.options.as_ref()),
             "changes_per_second": rates.changes_per_second, "bytes_per_second": rates.bytes_per_second,

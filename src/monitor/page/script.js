@@ -146,20 +146,26 @@ const backups = all => {
   return all.newest_seconds ? `Last backup: ${moment(1000 * all.newest_seconds)}` : 'No nightly backup';
 };
 
-const storage = ({ used_bytes: used, free_bytes: free, files, file_bytes: data }) => {
-  if (used == null || free == null)
+// Other programs fill a disk too. Nodes of earlier releases do not tell the size of their disk.
+const usedPercent = ({ free_bytes: free, disk_bytes: disk, log_bytes: log }) =>
+  Math.round(100 - (100 * free) / Math.max(1, disk ?? free + log));
+
+const storage = ({ free_bytes: free, files, file_bytes: data }) => {
+  const disks = overview.nodes.filter(node => node.free_bytes != null);
+  if (!disks.length || free == null)
     return el('section', {}, el('h3', {}, 'Storage'), el('p', { class: 'figure' }, '–'));
-  const share = Math.round((100 * used) / Math.max(1, used + free));
+  const share = Math.max(...disks.map(usedPercent));
   return el(
     'section',
     {},
     el('h3', {}, 'Storage'),
-    el('p', { class: 'figure' }, `${share}%`, el('small', {}, ` full, ${bytes(free)} free`)),
+    el('p', { class: 'figure' }, `${share}%`, el('small', {}, ' of the fullest disk')),
     el(
       'svg',
       { class: share > 85 ? 'bar full' : 'bar', 'aria-hidden': 'true' },
       el('rect', { width: `${share}%`, height: '100%', rx: '4', fill: 'currentColor' }),
     ),
+    el('p', {}, `${bytes(free)} free for files`),
     el('p', {}, files == null ? '' : `${plural(files, 'file or directory', 'files and directories')}, ${bytes(data)}`),
     el('p', {}, snapshots(overview.tree_snapshots)),
     el('p', {}, backups(overview.backups)),
@@ -265,6 +271,10 @@ const users = () => {
   const path = row => row.path ?? '(not visible for everybody)';
   const release = row => [row.release ?? '–', ...(row.options ? row.options.split(',') : [])].join(', ');
   const changes = row => `${few(row.changes_per_second)}/s, ${bytes(row.bytes_per_second)}/s`;
+  const seen = row => {
+    const ago = `${number(row.idle_seconds)} s ago`;
+    return row.silent ? el('span', { class: 'state down' }, `Dead or hanging: ${ago}`) : ago;
+  };
   const share = (used, limit, unit) =>
     limit == null ? unit(used) : `${unit(used)} of ${unit(limit)} (${number((100 * used) / limit)}%)`;
   return [
@@ -273,7 +283,7 @@ const users = () => {
       clients.clients,
       'sessions',
       ['Client', 'Release', 'Changes', 'Last seen', 'Locked files'],
-      row => [row.client, release(row), changes(row), `${number(row.idle_seconds)} s ago`, number(row.locked_files)],
+      row => [row.client, release(row), changes(row), seen(row), number(row.locked_files)],
     ),
     ...(clients.borrowed.rows.length
       ? list('Writing behind', clients.borrowed, 'sessions', ['Client', 'Delegated files', 'Others wait'], row => [

@@ -149,6 +149,7 @@ fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
     browser.open(&format!("http://127.0.0.1:{port}/"));
     browser.wait_until("document.querySelector('h2')?.textContent == 'Healthy'");
     browser.wait_until("document.querySelector('[aria-label=Locks]')?.textContent.includes('/open/<img src=x')");
+    shows_the_fullest_disk(&mut browser);
     browser.run("location.hash = '#/files/open/'");
     // Text and no element, in a table of three rows.
     browser.wait_until("document.querySelectorAll('tbody tr').length == 3 && !document.querySelector('img')");
@@ -159,6 +160,7 @@ fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
     browser.wait_until("document.querySelector('main').textContent.includes('every user may read')");
 
     browser.run("location.hash = ''");
+    marks_a_dead_mount(&cluster, &mut browser, port);
     cluster.kill(&[3]);
     browser.wait_until("document.querySelector('.problems')?.textContent.includes('Node 3')");
     browser.wait_until("document.querySelector('.nodes').textContent.includes('Does not answersince ')");
@@ -169,6 +171,28 @@ fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
     cluster.restart(&[2, 3]);
     browser.wait_until("document.querySelector('#lost').textContent == ''");
     browser.wait_until("document.querySelector('h2').textContent == 'Healthy'");
+}
+
+/// The files take almost nothing of a disk that other programs have filled.
+fn shows_the_fullest_disk(browser: &mut Browser) {
+    let shown = browser.run(
+        "Object.assign(overview.nodes[1], { disk_bytes: 100e9, free_bytes: 8e9 });
+         for (const at of [0, 2]) Object.assign(overview.nodes[at], { disk_bytes: 100e9, free_bytes: 50e9 });
+         storage(overview.storage).querySelector('.figure').textContent",
+    );
+    assert_eq!(shown, "92% of the fullest disk");
+}
+
+/// The mount holds locks, so it is marked after 30 s.
+fn marks_a_dead_mount(cluster: &Cluster, browser: &mut Browser, port: u16) {
+    let list = "document.querySelector('[aria-label=\"Mounts and other clients\"]')?.textContent";
+    browser.wait_until(&format!("{list}.includes(' s ago') && !{list}.includes('Dead')"));
+    let clients = json(port, "/clients");
+    let label = clients["clients"]["rows"][0]["client"].as_str().expect("a label");
+    let pid = label.split(", ").nth(1).and_then(|field| field.strip_prefix("process ")).expect("a process");
+    run(Command::new("kill").args(["-KILL", pid]), None, PATIENCE).expect_success();
+    browser.wait_until(&format!("{list}.includes('Dead or hanging')"));
+    cluster.keelfs(&["umount", "--lazy", cluster.at(1).to_str().expect("a path")]).expect_success();
 }
 
 fn top(cluster: &Cluster) {
