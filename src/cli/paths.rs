@@ -44,7 +44,9 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> Exit
     if to.spelling().is_directory && !tree.metadata(from).await.map_err(|error| error.during("move", from))?.is_dir() {
         let why = match tree.metadata(to).await {
             Ok(found) if found.is_dir() => "add the new name of the file",
-            _ => "that is no directory; create it, or leave out the slash to give the file that name",
+            Ok(_) => "that is no directory; name another target",
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.during("find", to).into()),
+            Err(_) => "that is no directory; create it, or leave out the slash to give the file that name",
         };
         return Err(ExitError::failed(format!("cannot move {from} into {to}: {why}")));
     }

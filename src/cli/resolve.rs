@@ -158,10 +158,13 @@ pub async fn check_target(
     {
         return Ok(());
     }
+    // Two absolute paths would pass this check, and lose files in the same way. So the advice keeps the directory.
+    let inside = from.split().map_or(to.clone(), |(_, name)| to.join(name));
     let why = format!(
         "it is a directory of this machine, but not of the tree; to leave the cluster, {way_out}; to stay in the \
-         tree, give the source as {}",
-        shell_word(from.as_ref())
+         tree, create the directory with `keelfs mkdir --parents {}`, and give the target as {}",
+        shell_word(to.as_ref()),
+        shell_word(inside.as_ref())
     );
     Err(error(Exit::NotFound, to.as_ref(), &why))
 }
@@ -205,7 +208,7 @@ fn not_mounted(typed: &Path) -> ExitError {
     let is_mounted = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
     let advice = match local_target(typed).filter(is_mounted) {
         Some(target) if paths::is_directory(&target) => "it is a symbolic link into one, so add a slash at its end",
-        Some(_) => "it is a symbolic link into one, so name its target",
+        Some(_) => "it is a symbolic link into one, so name its target if you mean that file",
         None => OTHER_WAY,
     };
     error(Exit::Usage, typed, &format!("it is in no mount of keelfs; {advice}"))

@@ -23,3 +23,16 @@ rm mnt1/tmp
 mkdir mnt1/tmp
 env -C mnt1 keelfs mv b.log /tmp
 is second cat mnt1/tmp/b.log
+
+# The advice keeps each file of a loop, whatever its name.
+target="$PWD/old logs"
+mkdir "$target"
+for name in c.log "it's a.log"; do
+    echo "$name" >"mnt1/app/$name"
+    env -C mnt1/app keelfs mv "$name" "$target" 2>said && continue
+    eval "$(grep -o 'keelfs mkdir [^`]*' said)"
+    advised=$(sed 's/.*give the target as //' said)
+    eval "env -C mnt1/app keelfs mv \"\$name\" $advised"
+done
+is c.log cat "mnt1$target/c.log"
+is "it's a.log" cat "mnt1$target/it's a.log"

@@ -11,6 +11,7 @@ refused 'the same name' keelfs cp a/x b/x :/d
 keelfs cp a/x :/one
 keelfs cp b/x :/two
 refused 'that is no directory' keelfs mv /one /two/
+no_match 'leave out the slash' said
 refused 'that is no directory' keelfs mv /one /missing/
 is b keelfs read /two
 keelfs mv /one /d/
