@@ -164,10 +164,11 @@ groups:
 
       - alert: KeelfsScheduleFails
         expr: max by (job, name) (keelfs_tree_snapshot_schedule_failing) > 0
+        for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "The schedule {{ $labels.name }} of {{ $labels.job }} cannot take or keep its snapshots"
+          summary: "The schedule {{ $labels.name }} of {{ $labels.job }} cannot take its snapshots"
 
       - alert: KeelfsBackupFails
         expr: max by (job, machine) (keelfs_backup_failed + keelfs_backup_overdue) > 0

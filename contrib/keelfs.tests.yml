@@ -239,7 +239,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs, name: hourly}
-            exp_annotations: {summary: The schedule hourly of keelfs cannot take or keep its snapshots}
+            exp_annotations: {summary: The schedule hourly of keelfs cannot take its snapshots}
 
   - name: a nightly backup fails, and another is overdue
     interval: 1m

@@ -3,7 +3,7 @@
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::snapshot::{checked_name, quoted, text};
-use crate::fs::SnapshotCommand;
+use crate::fs::{Shortage, SnapshotCommand};
 use crate::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
 use crate::proxy::ask;
 use std::time::Duration;
@@ -43,9 +43,17 @@ impl Client {
             name: text(&name).into(),
             every: Duration::from_nanos(schedule.every_ns),
             keep: schedule.keep,
-            failure: schedule.failure.map(|shortage| shortage.to_string()),
+            failure: schedule.failure.map(reason),
         });
         Ok(shown.collect())
+    }
+}
+
+fn reason(shortage: Shortage) -> String {
+    match shortage {
+        // The schedule keeps this reason until its next run, also if the disks have space again.
+        Shortage::Disks => "the disks were full".into(),
+        other => other.to_string(),
     }
 }
 

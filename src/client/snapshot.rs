@@ -235,22 +235,13 @@ impl Client {
         Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
     }
 
-    /// For the message that the disks are full: how much data the snapshots keep, and which manual ones may keep it.
+    /// For the message that the disks are full: how much data the snapshots keep. It names none, because the sizes do
+    /// not tell which snapshots share that data, nor whether the cluster will give them up by itself.
     pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
-        // Data counts for the newest snapshot that has it, but all older snapshots may have it too.
-        let newest = all.iter().rposition(|usage| usage.disk_bytes > 0)?;
-        let keeping = &all[..=newest];
-        let manual = keeping.iter().map(|usage| &usage.snapshot).filter(|snapshot| snapshot.schedule().is_none());
-        let names = manual.map(Snapshot::name).collect::<Vec<_>>().join(", ");
-        let bytes = size(keeping.iter().map(|usage| usage.disk_bytes).sum());
-        // Only the nodes know which of the scheduled snapshots share that data.
-        if names.is_empty() {
-            return Some(format!(
-                "scheduled snapshots keep {bytes} of deleted data; if this lasts, see `keelfs status`"
-            ));
-        }
-        Some(format!("snapshots keep {bytes} of deleted data: `keelfs snapshot delete` frees that of {names}"))
+        let bytes: u64 = all.iter().map(|usage| usage.disk_bytes).sum();
+        (bytes > 0)
+            .then(|| format!("snapshots keep {} of deleted data; if this lasts, see `keelfs status`", size(bytes)))
     }
 
     pub(super) async fn about_snapshots<T>(&self, answer: Result<T, Failure>) -> Result<T> {
@@ -285,7 +276,7 @@ impl Client {
                 error.and("delete some (see `keelfs snapshot list`), or raise it with `keelfs snapshot limit`")
             }
             Refusal::NoSnapshot(Shortage::Disks) => {
-                error.and(&self.space_in_snapshots().await.unwrap_or_else(|| "delete files first".into()))
+                error.and(&self.space_in_snapshots().await.unwrap_or_else(|| "see `keelfs status`".into()))
             }
             _ => self.name_old_nodes(error).await,
         })

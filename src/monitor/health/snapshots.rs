@@ -75,17 +75,25 @@ impl SnapshotsReport {
         (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
-    /// What to say if a disk is full.
+    /// What to say if a disk is full. It names no manual snapshot, because the metrics do not tell what those contain.
     pub fn kept_space(&self) -> Option<Problem> {
-        let bytes = size(self.disk_bytes);
         // Less would not make room for a write.
-        let spared = self.spared_bytes.iter().filter(|(_, bytes)| **bytes >= BODY_BYTES_MAX as u64);
-        let spared = spared.map(|(name, bytes)| format!("{name} with {}", size(*bytes)));
-        let names = Vec::from_iter(self.manual.iter().cloned().chain(spared)).join(", ");
-        let what = format!("snapshots keep {bytes} of deleted data, and these are never given up: {names}");
-        let advice = "if deleting files frees too little, copy what you need from such a snapshot to another disk. Then \
-                      use `keelfs snapshot delete` on it, and on the older snapshots that have the same files";
-        (self.disk_bytes > 0 && !names.is_empty()).then(|| Problem::warning("snapshots-keep-space", what, advice))
+        let is_much = |bytes: u64| bytes >= BODY_BYTES_MAX as u64;
+        let spared = self.spared_bytes.iter().filter(|(_, bytes)| is_much(**bytes));
+        let mut staying: Vec<_> = spared.map(|(name, bytes)| format!("{name} with {}", size(*bytes))).collect();
+        if !self.manual.is_empty() {
+            staying.push("any manual snapshot".into());
+        }
+        if !is_much(self.disk_bytes) || staying.is_empty() {
+            return None;
+        }
+        let bytes = size(self.disk_bytes);
+        let what =
+            format!("snapshots keep {bytes} of deleted data, and the cluster never gives up {}", staying.join(", or "));
+        let advice = "if deleting files frees too little, find a snapshot with a large DISK in `keelfs snapshot list`. \
+                      Copy what you need from it to another disk, and delete it. Then look at the list again: an older \
+                      snapshot may have the same data";
+        Some(Problem::warning("snapshots-keep-space", what, advice))
     }
 
     /// `None`: no snapshot was deleted early, or that is long ago.

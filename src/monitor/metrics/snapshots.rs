@@ -1,16 +1,18 @@
 //! The metrics of the snapshots of the tree.
 
 use super::text::Writer;
-use crate::fs::{Ino, LogIndex, Shortage, SnapshotEntry, SnapshotSize};
+use crate::fs::{ClusterTime, Ino, LogIndex, Name, Schedule, Shortage, SnapshotEntry, SnapshotSize};
 use crate::raft::{Replica, compute};
 use crate::text::unicode;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Result;
-use std::time::Instant;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Counting the sizes takes at most one part in so many of the time, however often somebody asks.
 const PAUSE_FACTOR: u32 = 100;
+/// The state machine repeats a failed run of a schedule within this time.
+const RETRY_TIME: Duration = Duration::from_secs(60);
 
 /// The sizes that were counted last, and until when they are used.
 #[derive(Default)]
@@ -63,10 +65,30 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let deletion = state.early_deletion().map(|early| (label(early.shortage), early.time.seconds.max(0) as u64));
     let help = "When scheduled snapshots were last deleted to make room, and what was full";
     writer.gauges("keelfs_tree_snapshot_early_deletion_timestamp_seconds", help, "full", deletion)?;
+    let fails = |name: &Name, schedule: &Schedule| {
+        let newest = all.iter().rfind(|snapshot| snapshot.schedule.as_ref() == Some(name));
+        has_failed(schedule, newest, state.cluster_time())
+    };
     let failing =
-        settings.schedules.iter().map(|(name, schedule)| (unicode(name.as_bytes()), schedule.failure.is_some().into()));
-    let help = "1 if the last run of the schedule has failed, or full disks have cost it snapshots since";
+        settings.schedules.iter().map(|(name, schedule)| (unicode(name.as_bytes()), fails(name, schedule).into()));
+    let help = "1 if the last run of the schedule has failed";
     writer.gauges("keelfs_tree_snapshot_schedule_failing", help, "name", failing)
+}
+
+/// Whether the last run has failed. `newest`: the newest snapshot of the schedule.
+///
+/// When full disks cost a schedule its older snapshots, the state records the same failure, and keeps it until the next
+/// run. But then no snapshot is overdue, or at least no retry is near.
+fn has_failed(schedule: &Schedule, newest: Option<&SnapshotEntry>, now: ClusterTime) -> bool {
+    if schedule.failure != Some(Shortage::Disks) {
+        return schedule.failure.is_some();
+    }
+    let taken =
+        newest.and_then(|snapshot| UNIX_EPOCH.checked_add(Duration::from_secs(snapshot.time.seconds.max(0) as u64)));
+    let age = taken.and_then(|time| time.elapsed().ok());
+    let is_overdue = age.is_none_or(|age| age >= Duration::from_nanos(schedule.every_ns));
+    let is_retry_near = Duration::from_nanos(schedule.next.0.saturating_sub(now.0)) <= RETRY_TIME;
+    is_overdue && is_retry_near
 }
 
 fn label(shortage: Shortage) -> &'static str {
