@@ -167,7 +167,11 @@ impl Restore {
             warnings.push(format!("{} more names are left out", left_out.len() - LEFT_OUT_SHOWN_MAX));
         }
         if !left_out.is_empty() {
-            warnings.push(format!("to get an old database back, restore its whole directory with {}", options.replace));
+            warnings.push(format!(
+                "to get an old database back, restore its whole directory: to a new path with {}, or with {}, which \
+                 undoes all later changes in that directory",
+                options.to, options.replace
+            ));
         }
         if *is_mixed {
             warnings.push(format!(
@@ -358,8 +362,8 @@ async fn check_journals(
     }
     let Some(conflict) = conflict else { return Ok(()) };
     Err(Error::other(format!(
-        "{conflict}. Restore the whole directory of the database with {}. If this is no database, choose another name \
-         with {}",
+        "{conflict}. Restore the whole directory of the database with {}, which undoes all later changes in that \
+         directory. If this is no database, choose another name with {}",
         options.replace, options.to
     )))
 }

@@ -393,9 +393,15 @@ impl Staging {
     ) -> Error {
         let (path, hidden_path) = (&self.plan.path, &self.hidden_path);
         if is_unknown {
+            let advice = match self.existing {
+                Existing::Replace => "Repeating this restore is safe",
+                // --replace would delete files that this restore was told to keep.
+                Existing::Refuse | Existing::Keep => "If files are still missing, repeat this restore",
+            };
             return error.and(&format!(
-                "{path} has either the old or the restored files, and {hidden_path} may have the others. Repeating a restore \
-                 with --replace is safe, and deletes that directory"
+                "{path} has either the old or the restored files, and {hidden_path} may have the others. {advice}. When \
+                 {path} is complete, delete any remainder with {}",
+                self.removal()
             ));
         }
         let is_slow = async {

@@ -158,7 +158,10 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
 
     if has_data {
         let kept = DataDirectory::set_aside(&machine.data)?;
-        warn(&format!("the old data is in {}: delete it when you no longer need it", kept.display()));
+        warn(&format!(
+            "the old data is in {}: keep it at least until `keelfs check --data` succeeds with the new node",
+            kept.display()
+        ));
     }
     // A mount serves only the cluster with which it has started.
     if old.is_some_and(|old| old.cluster != cluster)

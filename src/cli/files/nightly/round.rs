@@ -13,7 +13,7 @@ use crate::cli::files::verify::progress;
 use crate::cli::find;
 use crate::cli::output::Output;
 use crate::client::{Client, Lock, TreePath};
-use crate::machine::console::warn;
+use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use serde_json::json;
@@ -130,7 +130,11 @@ impl Round<'_> {
             return self.save(series, base).await;
         }
         if saved.is_err() && has_extra_chains {
-            warn("more than --keep chains stay, because some are short or damaged; if space is lacking, delete one");
+            warn(&format!(
+                "more than --keep chains stay, because some are short or damaged; if space is lacking, delete one, but \
+                 first see with `keelfs verify {}` which are intact",
+                shell_word(&self.plan.directory)
+            ));
         }
         saved
     }

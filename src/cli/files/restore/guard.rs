@@ -27,7 +27,10 @@ pub async fn check(
     let own_path = below.map(|below| format!("{}/{below}", escaped(path).trim_end_matches('/')));
     if !args.replace {
         let how = match &own_path {
-            Some(own_path) => format!("put the backup in its own place with `{}`", replacement(args, own_path)),
+            Some(own_path) => format!(
+                "put the backup in its own place with `{}`, which deletes what is there now",
+                replacement(args, own_path)
+            ),
             None => "delete the old content with --replace".into(),
         };
         return refused(format!(
@@ -75,7 +78,12 @@ fn replacement(args: &RestoreArgs, escaped_target: &str) -> String {
     words.extend(args.schedules.then(|| "--schedules".into()));
     words.extend(args.no_expiry.then(|| "--no-expiry".into()));
     words.extend(args.dry_run.then(|| "--dry-run".into()));
-    words.join(" ") + " --replace"
+    words.push("--replace".into());
+    // Without these, the command could replace the files of another cluster.
+    words.extend(args.remote.node.iter().map(|nodes| format!("--node {}", shell_word(nodes.to_string().as_ref()))));
+    words.extend(args.remote.dir.iter().map(|dir| format!("--dir {}", shell_word(dir))));
+    words.extend(args.remote.tls.iter().map(|keys| format!("--tls {}", shell_word(keys))));
+    words.join(" ")
 }
 
 fn escaped(path: &TreePath) -> String {

@@ -23,8 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A warning names so many databases.
 const SIGNS_SHOWN_MAX: usize = 10;
 /// The databases come first, because a plain restart is what damages them.
-const REMEDY: &str = "If such a program is a database, a restart is not enough: stop it, restore it again with \
-                      --replace, and only then start it. Restart the other programs, or their containers";
+const REMEDY: &str = "If such a program is a database whose files you have restored, a restart is not enough: stop it, \
+                      restore it again with --replace, which undoes all later changes in its directory, and only then \
+                      start it. Restart the other programs, or their containers";
 
 pub fn objects(effects: &[Effect]) -> Value {
     let object =

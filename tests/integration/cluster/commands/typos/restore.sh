@@ -11,6 +11,11 @@ refused 'keelfs restore web.tar /projects/web --replace' keelfs restore web.tar 
 refused 'keelfs restore web.tar /projects/web --replace' keelfs restore web.tar / --replace
 refused 'keelfs restore web.tar /projects/web --replace' keelfs restore web.tar /projects --replace
 
+# That command stays on the cluster that was named.
+refused '/projects/web --replace --dir cluster`' keelfs restore web.tar --dir cluster
+refused '/projects/web --replace --node ' keelfs restore web.tar --replace --node "$NODE1"
+has_said "$NODE1"
+
 # An archive of tar does not replace the whole tree, and an empty archive replaces nothing.
 refused 'no backup of the whole tree' keelfs restore other.tar --replace
 refused 'no files' keelfs restore /dev/zero /payroll --replace
