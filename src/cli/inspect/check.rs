@@ -272,12 +272,25 @@ fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
         "Run `keelfs check --repair`"
     } else if data_nodes.clone().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
         "Another node is intact, so repeat this command. If the damage stays, free space on the damaged node's disk, or \
-         replace that node (docs/membership.md)"
+         replace the damaged node (docs/membership.md)"
+    } else if data_nodes.clone().any(|node| node.error.is_some() && !node.is_down) {
+        "A node that has not read its data may have an intact copy: repeat this command"
     } else if data_nodes.any(|node| node.is_down) {
-        "A node that is down may have an intact copy: start it, and repeat this command. If that node is lost, restore \
-         these files from a backup, or delete them, and repeat this command"
+        "A node that is down may have an intact copy: start it, and repeat this command. If that node is lost, take the \
+         files that are damaged on all other data nodes: restore them from a backup, or delete them, and repeat this command"
     } else {
-        "No node has sent an intact copy: restore these files from a backup, or delete them, and repeat this command"
+        "No node has sent an intact copy. Take the files that are damaged on all data nodes: restore them from a backup, \
+         or delete them, and repeat this command. If other damage stays, see `keelfs status`"
+    }
+}
+
+/// A new node copies the state of another one, so a replacement helps only if some state is intact.
+fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
+    if nodes.iter().any(|node| node.error.is_none() && node.broken.is_none()) {
+        "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it with \
+         `keelfs setup --rejoin`, which keeps its data, and report this defect"
+    } else {
+        "No node is known to be intact, so replace none. Keep your earlier backups, make a new one, and report this defect"
     }
 }
 
@@ -293,7 +306,9 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
         let cure = cure_of_damage(&comparison.nodes, was_repaired);
         parts.push(format!("with damaged data: node {}{files}. {cure}", list(damaged)));
         if files.contains("/.snapshots/") {
-            parts.push("a file in a snapshot is deleted with `keelfs snapshot delete`".into());
+            parts.push(
+                "a file in a snapshot is deleted only with that whole snapshot, by `keelfs snapshot delete`".into(),
+            );
         }
     }
     let incomplete: Vec<_> = comparison.nodes.iter().filter(|n| n.data_missing.is_some()).map(|n| n.id).collect();
@@ -307,16 +322,16 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
             parts.push(format!("diverging: node {}. {advice}", list(diverging)));
         }
         None => parts.push(
-            "the states differ, and no state is the most frequent. Replace no node before all are compared".into(),
+            "the states differ, and no state is sure to be the most frequent. Replace no node before all are compared"
+                .into(),
         ),
     }
     if !broken.is_empty() {
-        let advice = "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it \
-                      with `keelfs setup --rejoin`, which keeps its data, and report this defect";
+        let advice = cure_of_broken_state(&comparison.nodes);
         parts.push(format!("with a broken invariant: node {}. {advice}", list(broken)));
     }
     if !down.is_empty() {
-        parts.push(format!("not compared: node {}, which is down. Start it, or replace it", list(down)));
+        parts.push(format!("not compared: node {}, which is down. Start it, or if it is lost, replace it", list(down)));
     }
     if !late.is_empty() {
         let advice = "If `keelfs status` shows no fault, give it more time with --timeout";
@@ -325,16 +340,19 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     format!("the replicas are not all valid and equal at index {}; {}", comparison.index, parts.join("; "))
 }
 
-/// The nodes whose hash differs from the most frequent one. `None`: several are equally frequent.
+/// The nodes whose hash differs from the most frequent one. `None`: another hash is as frequent, or may be with the nodes
+/// that have reported none. A broken state does not count, so that it cannot outvote an intact one.
 fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
-    let hashes = || nodes.iter().filter_map(|node| Some((node.id, node.state_hash.as_deref()?)));
+    let unbroken = || nodes.iter().filter(|node| node.broken.is_none());
+    let hashes = || unbroken().filter_map(|node| Some((node.id, node.state_hash.as_deref()?)));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, hash) in hashes() {
         *counts.entry(hash).or_default() += 1;
     }
     let most = counts.values().max().copied().unwrap_or(0);
-    let is_tied = counts.values().filter(|count| **count == most).count() > 1;
-    (!is_tied).then(|| hashes().filter(|(_, hash)| counts[hash] < most).map(|(node, _)| node).collect())
+    let unknown = nodes.iter().filter(|node| node.state_hash.is_none()).count();
+    let is_open = counts.values().filter(|count| **count + unknown >= most).count() > 1;
+    (!is_open).then(|| hashes().filter(|(_, hash)| counts[hash] < most).map(|(node, _)| node).collect())
 }
 
 #[cfg(test)]
@@ -373,6 +391,34 @@ mod tests {
     fn a_tie_blames_no_node() {
         let error = of(vec![node(1, Some("a")), node(2, Some("b")), node(3, None)]).unwrap_err();
         assert!(error.message.contains("the states differ") && !error.message.contains("diverging"), "{error}");
+    }
+
+    #[test]
+    fn no_node_is_blamed_while_the_missing_ones_could_agree_with_it() {
+        let compared = [node(1, Some("a")), node(2, Some("a")), node(3, Some("b"))];
+        let error = of([&compared[..], &[node(4, None), node(5, None)]].concat()).unwrap_err();
+        assert!(error.message.contains("the states differ") && !error.message.contains("diverging"), "{error}");
+        let error = of([&compared[..], &[node(4, Some("a")), node(5, None)]].concat()).unwrap_err();
+        assert!(error.message.contains("diverging: node 3."), "{error}");
+    }
+
+    #[test]
+    fn a_broken_node_is_replaced_only_if_another_is_intact() {
+        let broken = |id| NodeResult { broken: Some("invariant I2 is broken".into()), ..node(id, Some("a")) };
+        assert!(of(vec![broken(1), node(2, Some("b"))]).unwrap_err().message.contains("--rejoin"));
+        let error = of(vec![broken(1), broken(2), node(3, None)]).unwrap_err();
+        assert!(!error.message.contains("--rejoin"), "{error}");
+        let error = of(vec![broken(1), broken(2), node(3, Some("b"))]).unwrap_err();
+        assert!(!error.message.contains("diverging"), "{error}");
+    }
+
+    #[test]
+    fn no_file_is_given_up_while_a_running_node_has_not_read_its_copy() {
+        let scrub = ScrubStatus { damaged: 1, ..Default::default() };
+        let damaged = NodeResult { scrub: Some(scrub), ..node(1, Some("a")) };
+        let unread = NodeResult { error: Some("its data was not read".into()), ..node(2, Some("a")) };
+        let cure = cure_of_damage(&[damaged, unread], true);
+        assert!(!cure.contains("delete"), "{cure}");
     }
 
     #[test]
