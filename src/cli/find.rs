@@ -14,6 +14,7 @@ use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
 use crate::net::NodeList;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -67,7 +68,9 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> E
                  has its own certificates, or none"
             )));
         }
-        return ClusterDir::load(DEFAULT_DIR.as_ref())?.remote(args.timeout);
+        let trial = ClusterDir::load(DEFAULT_DIR.as_ref())?;
+        warn_of_hidden_cluster(&trial);
+        return trial.remote(args.timeout);
     }
     let local = match local {
         Some(local) => local,
@@ -84,6 +87,24 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> E
         }
     }
     Remote::of_machine(local, args.tls.as_deref(), args.timeout)
+}
+
+/// A forgotten trial cluster in root's home would otherwise answer for the real one, unnoticed.
+fn warn_of_hidden_cluster(trial: &ClusterDir) {
+    // Some subcommands look for their cluster again and again.
+    static WARNED: Once = Once::new();
+    let is_hidden = match node_of_package().and_then(|local| local.cluster()) {
+        Ok(own) => own.is_some_and(|(cluster, _)| cluster != trial.config.cluster),
+        // Damaged settings or data still belong to a cluster.
+        Err(_) => true,
+    };
+    if is_hidden {
+        let text = format!(
+            "this command uses the trial cluster in {DEFAULT_DIR}, not the cluster of this machine; to use the latter, \
+             run `cd /` first"
+        );
+        WARNED.call_once(|| warn(&text));
+    }
 }
 
 /// The cluster of a mount, with the keys that the caller would have for it anyway.
