@@ -11,6 +11,7 @@
 
 use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mount::points;
 use crate::machine::remote::Remote;
 use crate::net::keys::{create_authority, issue};
 use crate::net::{Keys, NodeId, Role};
@@ -18,7 +19,7 @@ use crate::node::DataDirectory;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ pub struct NodeConfig {
     pub cs733: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<SocketAddr>,
-    /// Absolute.
+    /// Absolute, once it is loaded. In the file, it may be relative to the cluster's directory.
     pub mount: Option<PathBuf>,
 }
 
@@ -77,8 +78,12 @@ impl ClusterDir {
         }
         let text = fs::read(&file).context(|| format!("cannot read {}", file.display()))?;
         match parse(&text) {
-            Ok(config) => {
+            Ok(mut config) => {
                 let dir = dir.canonicalize().context(|| format!("cannot open {shown}"))?;
+                let mounts = config.nodes.iter_mut().filter_map(|node| node.mount.as_mut());
+                for mount in mounts.filter(|mount| mount.is_relative()) {
+                    *mount = absolute_mount(&dir, mount);
+                }
                 Ok(ClusterDir { dir, config })
             }
             Err(Unusable::Later(format)) => Err(ExitError::failed(format!(
@@ -229,6 +234,19 @@ impl ClusterDir {
         let known: Vec<_> = self.config.nodes.iter().map(|n| n.id.to_string()).collect();
         format!("there is no node {id} in {}: its nodes are {}", self.dir.display(), known.join(", "))
     }
+}
+
+/// The path as the table of mounts will show it. Its directories may not exist yet.
+fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
+    let mut path = dir.to_owned();
+    for component in relative.components() {
+        if component == Component::ParentDir {
+            path.pop();
+        } else if component != Component::CurDir {
+            path.push(component);
+        }
+    }
+    points::absolute(&path).unwrap_or(path)
 }
 
 fn no_leader() -> ExitError {

@@ -59,3 +59,14 @@ fn a_cluster_restarts_without_its_configuration_file() {
 fn a_mistyped_configuration_file_is_refused_and_kept() {
     script(&Cluster::start(1, [1]), include_str!("mistyped.sh"));
 }
+
+#[test]
+fn a_trial_cluster_hides_that_of_the_machine_only_with_a_warning() {
+    machine::reserve(2);
+    script(&Cluster::start(1, [1]), include_str!("hidden.sh"));
+}
+
+#[test]
+fn a_relative_mount_point_begins_at_the_configuration_file() {
+    script(&Cluster::start(1, [1]), include_str!("relative.sh"));
+}
