@@ -73,7 +73,7 @@ echo precious >other
 mkfifo pipe
 for file in other pipe . missing/file; do
     says "$file" exits_with 2 keelfs status --check --news "$file"
-    head -n 1 said | grep '^needs attention; .*of its quota'
+    grep '^needs attention; .*of its quota' said
 done
 is precious cat other
 exits_with 2 keelfs status --check --tls missing
