@@ -23,7 +23,7 @@ impl Readiness {
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.voter) {
             let report = reports.iter().find(|report| report.id == node);
             let fault = match report.filter(|report| report.responds() && entry.answers != Some(false)) {
-                None => "does not respond: start or replace it",
+                None => "does not respond: start it, or if it is lost, replace it",
                 Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
                 Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",
                 Some(report) if report.data_missing.is_some() => "could not start again: see `keelfs status`",

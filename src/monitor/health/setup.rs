@@ -71,6 +71,6 @@ fn held_back(reports: &[NodeReport]) -> Option<Problem> {
     };
     let behind: Vec<String> = behind.map(why).collect();
     let what = format!("the state has format {format} instead of {newest}, because of {}", behind.join(", "));
-    let advice = "upgrade and start these nodes, or remove them: newer features wait until then";
+    let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
     (format < newest && !behind.is_empty()).then(|| Problem::notice("old-format", what, advice))
 }

@@ -48,7 +48,7 @@ fn without_data(settings: &Settings) -> Option<Finding> {
     }
     let found = format!("this machine has a node certificate, but {} contains no node", settings.data.display());
     let advice = format!(
-        "mount its disk. If the data is lost, {}. If the machine has left its cluster, delete {}",
+        "mount its disk. If the data is lost, {}. If the machine has left its cluster, move {} away",
         remedy::WITH_INVITATION,
         keys.display()
     );

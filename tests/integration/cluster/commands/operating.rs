@@ -60,7 +60,8 @@ fn a_removal_prints_how_many_more_nodes_may_fail() {
         members.iter().any(|member| member["id"] == 4 && member["answers"] == false).then_some(())
     });
     let removed = ask(&["member", "remove", "3"]);
-    let expected = "voters left: 3, of which none may fail; node 4 does not respond: start or replace it";
+    let expected =
+        "voters left: 3, of which none may fail; node 4 does not respond: start it, or if it is lost, replace it";
     assert!(removed.stdout.contains(expected), "{}", removed.stdout);
 }
 
