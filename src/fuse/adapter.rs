@@ -120,6 +120,9 @@ impl Adapter {
         if config.kernel_abi() >= PRUNES_SINCE {
             self.mounted.files.handles().set_forgets_on_request();
         }
+        if !config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
+            self.mounted.locks.indexes().set_maps_only_cached_files();
+        }
         self.supports_acls = config.capabilities().contains(ACCESS_LISTS);
         if !self.supports_acls {
             tracing::warn!(

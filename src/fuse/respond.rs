@@ -19,8 +19,8 @@ use keelfs_fs::{Answer, Attributes, FileKind, Ino, LockHolder, Query, Space};
 use keelfs_proxy::Capacity;
 use std::time::Duration;
 
-/// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not
-/// atomic. Parallel writes: the cluster orders them, so the kernel need not.
+/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). Direct IO: a read from cached pages
+/// is not atomic. Parallel writes: the cluster orders them, so the kernel need not.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 /// How long the kernel may cache attributes in a snapshot. They never change, but the snapshot may be deleted.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
@@ -51,7 +51,8 @@ impl Mounted {
             return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
         // A handle that has lost its locks must not read cached pages.
-        let may_cache = is_certain && !(self.options.pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
+        let may_cache =
+            is_certain && !(self.uses_page_cache(ino) && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.
         let held = may_cache.then(|| self.proxy.hold_attributes(ino)).flatten();
         let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
@@ -62,7 +63,7 @@ impl Mounted {
     fn is_steady(&self, attributes: &Attributes, caller: Caller) -> bool {
         let ino = attributes.ino;
         // The replay process changes the kernel's copy, and the mount must see the threads that read changing pages.
-        if self.options.notify || (self.options.pages && attributes.kind == FileKind::File) {
+        if self.options.notify || (attributes.kind == FileKind::File && self.uses_page_cache(ino)) {
             return false;
         }
         let xattrs = self.proxy.cached(&Query::ListXattrs { ino });
@@ -70,10 +71,20 @@ impl Mounted {
         lacks_acl && self.kernel.inodes().with(ino, |inode| inode.is_steady(attributes, caller)) == Some(true)
     }
 
+    /// Whether some handles of this file are opened without direct IO.
+    fn uses_page_cache(&self, ino: Ino) -> bool {
+        self.options.pages || self.locks.indexes().needs_page_cache(ino)
+    }
+
     /// The reply to a program that opens a file with these flags.
     fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
         self.files.handles().count_run(ino, flags, 1);
         let handle = FileHandle(open.into_handle().0 | if flags & libc::O_DSYNC == 0 { 0 } else { SYNCS });
+        // SQLite uses none of these flags. Through the page cache, the kernel would split an append.
+        let stays_direct = flags & (libc::O_WRONLY | libc::O_APPEND | libc::O_DIRECT) != 0;
+        if !stays_direct && self.locks.indexes().needs_page_cache(ino) {
+            return (FileHandle(handle.0 | READS_PAGES), FopenFlags::empty());
+        }
         if !self.options.pages {
             return (handle, FILE_FLAGS);
         }
@@ -126,7 +137,10 @@ respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, t
 respond!(ReplyCreate, Created, |reply, mounted, created| {
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    let (handle, flags) = mounted.opened(attributes.ino, libc::O_RDWR | created.flags & libc::O_DSYNC, created.open);
+    // The option `pages` does not apply to the handle that creates a file.
+    let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
+    let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
+    let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);
     mounted.fencing.note_open(attributes.ino, handle.0, created.entry.caller.tid, created.flags);
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });

@@ -9,7 +9,7 @@ pub struct Feature {
     since: (u32, u32),
 }
 
-/// SQLite in WAL mode and LMDB need them too.
+/// LMDB needs them too. SQLite's `-shm` file can be mapped on all kernels.
 pub const SHARED_MAPPINGS: Feature = Feature { name: "shared mappings", since: (6, 6) };
 #[allow(dead_code, reason = "only tests/posix uses it")]
 pub const BIRTH_TIMES: Feature = Feature { name: "birth times", since: (6, 6) };

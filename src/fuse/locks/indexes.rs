@@ -6,11 +6,15 @@
 //! LMDB tries an exclusive lock on the first byte. With it, LMDB builds the index anew. Without it, LMDB waits for a shared
 //! lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is another mount, whose machine
 //! may end without writing the index.
+//!
+//! Before Linux 6.6, the kernel refuses a shared mapping of a file that is open for direct IO. There SQLite's index uses
+//! the page cache instead. That would not help LMDB, which also maps its data, and writes that data with `pwrite`.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};
 use parking_lot::Mutex;
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 /// The suffix that SQLite appends to the name of a database.
@@ -30,6 +34,8 @@ pub struct Indexes {
     candidates: Mutex<Seen>,
     /// The handles whose exclusive lock on an index of LMDB has just failed because of another mount.
     turned_away: Mutex<Expiring<(Ino, u64), ()>>,
+    /// The kernel refuses a shared mapping of a file that is open for direct IO.
+    maps_only_cached_files: AtomicBool,
 }
 
 #[derive(Default)]
@@ -70,6 +76,15 @@ impl Indexes {
 
     pub fn has_name_of_lmdb(&self, ino: Ino) -> bool {
         self.candidates.lock().contains(ino)
+    }
+
+    pub fn set_maps_only_cached_files(&self) {
+        self.maps_only_cached_files.store(true, Relaxed);
+    }
+
+    /// Whether this is an index of SQLite, and the kernel can map it only without direct IO.
+    pub fn needs_page_cache(&self, ino: Ino) -> bool {
+        self.maps_only_cached_files.load(Relaxed) && self.contains(ino) && !self.has_name_of_lmdb(ino)
     }
 
     pub fn note_turned_away(&self, ino: Ino, handle: u64, until: Instant) {

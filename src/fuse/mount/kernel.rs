@@ -29,8 +29,8 @@ fn old_kernel(release: &str) -> Option<String> {
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     (version < MAPS_SINCE).then(|| {
         format!(
-            "Linux {release} does not support shared memory mappings of files on this mount: programs that need them (SQLite in \
-             WAL mode, LMDB) fail with \"No such device\"; upgrade to Linux 6.6 or later"
+            "Linux {release} does not support shared memory mappings of files on this mount: programs that need them, such as \
+             LMDB, fail with \"No such device\", but SQLite's WAL mode works; for those programs, upgrade to Linux 6.6 or later"
         )
     })
 }

@@ -133,6 +133,17 @@ impl Call {
         self.notify(ino, update.flatten(), lock).await;
     }
 
+    /// The same for a write through the page cache. The kernel may keep a page locked until the reply, so a
+    /// notification would never end. For the same reason, this does not wait for the lock of the updates.
+    pub(super) async fn after_write_through_pages(&self, written: &Attributes, end: u64) {
+        self.wait_for_protected(written.ino).await;
+        self.inodes().with(written.ino, |inode| {
+            inode.learn(written);
+            inode.note_write_end(end);
+            inode.note_change(end, self.caller());
+        });
+    }
+
     /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns the
     /// attributes to reply with. `time`: how long the thread is given to process the reply.
     pub async fn before_unconditional_reply(&self, found: Attributes, time: Duration) -> Attributes {

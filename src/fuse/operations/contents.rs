@@ -30,7 +30,8 @@ use keelfs_proxy::{Capacity, Failure, Freshness};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// This bit of a handle means that the kernel reads through its page cache.
+/// This bit of a handle means that the kernel reads through its page cache. If the handle can write, its writes go
+/// through that cache too.
 pub const READS_PAGES: u64 = 1 << 63;
 /// This one, that it was opened with `O_SYNC` or `O_DSYNC`. The kernel says that only with a write.
 pub const SYNCS: u64 = 1 << 61;
@@ -177,11 +178,31 @@ impl Call {
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
             }
         };
+        if handle & READS_PAGES != 0 {
+            return Box::pin(self.write_through_pages(at, handle, command, data)).await.map(|()| length);
+        }
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
         let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
         ticket.completed(offset, written.version, written.size, data);
         self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
         Ok(length)
+    }
+
+    /// A write that the kernel has already copied into its pages (fs/fuse/file.c, `fuse_fill_write_pages`). The overlay
+    /// must not remember it, because it would undo later stores.
+    async fn write_through_pages(&self, at: Position, handle: u64, command: Command, data: Bytes) -> Result<(), Errno> {
+        let Position { ino, offset } = at;
+        let overlay = self.mounted.files.overlay();
+        let end = offset.saturating_add(data.len() as u64);
+        // As during a read, the kernel may keep a page locked until the reply.
+        let _locked_page = overlay.page_read_arrived(ino, offset);
+        // The write may fail, and no version of the file describes these pages.
+        self.inodes().with(ino, |inode| inode.note_lost_pages());
+        self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
+        let written: Attributes = typed(self.change(ino, Some(handle), command, data).await?)?;
+        overlay.cleared(ino, offset..end, written.version);
+        self.after_write_through_pages(&written, end).await;
+        Ok(())
     }
 
     /// Write back pages of a mapping, with retries until it succeeds or they are [fenced](super::fencing). The kernel

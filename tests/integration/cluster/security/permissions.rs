@@ -2,7 +2,6 @@
 //! may have.
 
 use crate::cluster::files::locks::agent::Agent;
-use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::process::{Finished, run, wait};
 use crate::common::{Cluster, PATIENCE, lacks, wait_for, xattr};
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
@@ -35,7 +34,7 @@ fn rights_are_those_of_a_local_disk() {
     commands_accept_any_file_name(&cluster);
     locks_on_a_directory_are_local_to_its_mount(&cluster);
     an_index_in_shared_memory_is_locked_by_one_mount(&cluster);
-    kernel::with(SHARED_MAPPINGS, || a_database_in_wal_mode_is_used_on_one_mount(&cluster));
+    a_database_in_wal_mode_is_used_on_one_mount(&cluster);
     cluster.expect_agreement();
 }
 

@@ -1,15 +1,7 @@
 # `snapshot restore --missing` damages nothing that exists, and says what it does.
 # needs: root sqlite3
 
-journals=(db-wal pg/pg_wal/0001 level/000003.log)
-if [ "$HAS_SHARED_MAPPINGS" = yes ]; then
-    journals+=(db-shm)
-else
-    # SQLite then keeps the index of the journal in its own memory.
-    sqlite3() {
-        command sqlite3 -vfs unix-excl "$@"
-    }
-fi
+journals=(db-wal db-shm pg/pg_wal/0001 level/000003.log)
 
 # with_journal DATABASE SQL: runs the statements, and is killed, so that the journal stays.
 with_journal() {

@@ -1,7 +1,7 @@
 //! Snapshots, with the programs that people use on them. Random trees go through them in [`super::backup::trees`].
 
 use crate::cluster::write_behind::run;
-use crate::common::{Cluster, PATIENCE, kernel, machine};
+use crate::common::{Cluster, PATIENCE, machine};
 use keelfs::client::{Client, DifferenceKind, ErrorKind, RestoreOptions};
 
 /// Holds [S2].
@@ -36,7 +36,7 @@ fn a_rollback_leaves_alone_what_has_not_changed() {
 /// Holds [B5].
 #[test]
 fn missing_names_come_back_without_harm_to_databases_and_hard_links() {
-    run(&Cluster::start(1, [1]), &kernel::with_optional_mappings(include_str!("missing.sh")));
+    run(&Cluster::start(1, [1]), include_str!("missing.sh"));
 }
 
 #[test]

@@ -4,7 +4,6 @@ use crate::cluster::manual::machines::RECIPES;
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::{script, variable};
 use crate::common::Cluster;
-use crate::common::kernel::{self, SHARED_MAPPINGS};
 
 const FUNCTIONS: &str = include_str!("functions.sh");
 
@@ -16,7 +15,7 @@ pub fn run(cluster: &Cluster, text: &str) {
 /// Holds [L10].
 #[test]
 fn locks_under_a_claim_need_no_entries() {
-    kernel::with(SHARED_MAPPINGS, || run(&Cluster::start(1, [1]), include_str!("claimed-locks.sh")));
+    run(&Cluster::start(1, [1]), include_str!("claimed-locks.sh"));
 }
 
 #[test]

@@ -112,6 +112,29 @@ def a_file_grows_without_its_old_pages(scene, kernel):
 
 
 @play
+def only_the_index_of_sqlite_uses_the_page_cache(scene, kernel):
+    """Like Linux 6.1, the script cannot map a file that is open for direct IO."""
+    (scene.there / "db-shm").touch()
+    index = kernel.lookup(scene.top, "db-shm").node
+    assert kernel.opens_for_direct_io(scene.file, os.O_RDWR)
+    for flags in (os.O_WRONLY, os.O_RDWR | os.O_APPEND, os.O_RDWR | os.O_DIRECT):
+        assert kernel.opens_for_direct_io(index, flags)
+    for flags in (os.O_RDONLY, os.O_RDWR):
+        assert not kernel.opens_for_direct_io(index, flags)
+
+
+@play
+def a_write_through_the_page_cache_drops_no_pages(scene, kernel):
+    """The notification would wait for the page that the write has locked."""
+    (scene.there / "db-shm").write_text("text")
+    index = kernel.lookup(scene.top, "db-shm").node
+    handle = kernel.open(index)
+    kernel.read_page(index, handle)
+    kernel.write(index, handle, offset=8191)
+    assert "drop pages" not in kernel.take_notifications(index)
+
+
+@play
 def a_larger_size_waits_for_setattr(scene, kernel):
     """AwaitUnconditional"""
     changer = scene.thread()

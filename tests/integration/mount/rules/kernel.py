@@ -20,6 +20,7 @@ LOOKUP, GETATTR, SETATTR, RMDIR, RENAME = 1, 3, 4, 11, 12
 OPEN, READ, WRITE, GETXATTR, LISTXATTR, INIT = 14, 15, 16, 22, 23, 26
 NOTIFY_INVAL_INODE, NOTIFY_STORE = 2, 4
 FATTR_ATIME = 1 << 4
+FOPEN_DIRECT_IO = 1 << 0
 LOCKS_AND_ACLS = 1 << 1 | 1 << 10 | 1 << 20
 
 
@@ -123,11 +124,14 @@ class Kernel:
     def open(self, node, thread=None, user=0):
         return struct.unpack_from("Q", self.call(OPEN, node, struct.pack("I4x", os.O_RDWR), thread, user))[0]
 
+    def opens_for_direct_io(self, node, flags):
+        return struct.unpack_from("8xI", self.call(OPEN, node, struct.pack("I4x", flags)))[0] & FOPEN_DIRECT_IO != 0
+
     def read_page(self, node, handle, thread=None):
         self.call(READ, node, struct.pack("2QI20x", handle, 0, 4096), thread)
 
-    def write(self, node, handle):
-        self.call(WRITE, node, struct.pack("2QI20x", handle, 0, 1) + b"x")
+    def write(self, node, handle, offset=0):
+        self.call(WRITE, node, struct.pack("2QI20x", handle, offset, 1) + b"x")
 
     def read_acl(self, node):
         self.call(GETXATTR, node, struct.pack("I4x", 4096) + names("system.posix_acl_access"))

@@ -8,6 +8,7 @@ mod fencing;
 mod lmdb;
 mod ranges;
 mod waits;
+mod wal;
 
 use crate::cluster::shell::script;
 use crate::common::process::kill_group;

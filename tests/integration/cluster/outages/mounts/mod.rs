@@ -1,7 +1,7 @@
 //! Mounts whose machine, link or node fails, mostly with `write-behind`.
 
 use crate::cluster::write_behind;
-use crate::common::{Cluster, kernel};
+use crate::common::Cluster;
 
 fn run(cluster: &Cluster, story: &str) {
     write_behind::run(cluster, &[include_str!("functions.sh"), story].concat());
@@ -16,7 +16,7 @@ fn a_silent_mount_loses_nothing_until_another_client_needs_it() {
 /// Holds [L6], [Q1], [Q3], [Q6].
 #[test]
 fn with_hard_an_outage_is_a_pause() {
-    run(&Cluster::start(1, []), &kernel::with_optional_mappings(include_str!("pause.sh")));
+    run(&Cluster::start(1, []), include_str!("pause.sh"));
 }
 
 /// Holds [Q3], [Q6].

@@ -12,9 +12,7 @@ path = f"away/app/{kind}"
 
 if kind.endswith("sqlite"):
     database = sqlite3.connect(path, isolation_level=None)
-    if os.environ["HAS_SHARED_MAPPINGS"] == "yes":
-        database.executescript("pragma journal_mode = wal")
-    database.executescript("create table t(n)")
+    database.executescript("pragma journal_mode = wal; create table t(n)")
 else:
     log = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 if kind == "flock":

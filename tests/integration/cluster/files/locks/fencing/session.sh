@@ -2,10 +2,8 @@
 # needs: mounts sqlite3 python3
 
 if [ "$HAS_SHARED_MAPPINGS" = yes ]; then
-    journal_mode=wal
     all_changes='write unlink store'
 else
-    journal_mode=delete
     all_changes='write unlink'
 fi
 
@@ -39,7 +37,7 @@ sqlite3 <second >second.out 2>&1 &
 second=$!
 pids+=("$first" "$second")
 exec 3>first 4>second
-echo "pragma journal_mode=$journal_mode; create table t(x); begin; insert into t values(0); select 'begun';" >&3
+echo "pragma journal_mode=wal; create table t(x); begin; insert into t values(0); select 'begun';" >&3
 soon grep -q begun first.out
 
 # take_over: waits until the locks of the paused mount have ended, and commits ten rows through another mount.
