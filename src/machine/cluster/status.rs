@@ -7,7 +7,7 @@ use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::process::runtime::block_on;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{NodeReport, Problem, gather, with_lags};
+use crate::monitor::health::{NodeReport, Overview, Problem, gather, with_lags};
 use crate::net::NodeId;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -59,6 +59,22 @@ pub fn restart_advice(cluster: &ClusterDir, reports: &[NodeReport]) -> Option<St
 
 pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
     Daemon::find(&Service::Node(cluster.data(node.id)))
+}
+
+/// The state of the cluster, and whether a majority has confirmed a read. The nodes of a trial cluster do not know its
+/// mounts, so this machine adds what it sees of them.
+pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
+    let (mut overview, has_majority) = remote.confirmed_overview().await?;
+    let is_local = overview.nodes.iter().any(|node| node.report.address.ip().is_loopback());
+    if is_local && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster) {
+        for (id, path) in dead_mounts(&trial) {
+            overview.add_problem(dead_mount_problem(&trial, id, &path));
+            if let Some(node) = overview.nodes.iter_mut().find(|node| node.report.id == id) {
+                node.report.mount_failure = Some(DEAD_MOUNT.into());
+            }
+        }
+    }
+    Ok((overview, has_majority))
 }
 
 /// The mount points whose process was killed. No node mounts them again.

@@ -5,6 +5,7 @@ use super::news::Memory;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, duration};
+use crate::machine::cluster::status::overview_with_mounts;
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::process::within;
@@ -37,7 +38,7 @@ impl Verdict {
         let look = async {
             // This looks up names and reads files, and both can hang.
             let remote = spawn_blocking(move || find::cluster(&shortened)).await;
-            super::overview(&remote.context(|| "cannot find the cluster".into())??).await
+            overview_with_mounts(&remote.context(|| "cannot find the cluster".into())??).await
         };
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
         let (overview, _) = timeout(args.timeout / 10 * 9, look).await.unwrap_or(Err(late))?;

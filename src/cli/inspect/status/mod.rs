@@ -7,11 +7,11 @@ mod news;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
-use crate::machine::cluster::status::{DEAD_MOUNT, dead_mount_problem, dead_mounts, restart_advice, running_cluster};
+use crate::machine::cluster::status::{overview_with_mounts, restart_advice, running_cluster};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::monitor::health::{NodeReport, Overview, Severity, WitnessReport};
+use crate::monitor::health::{NodeReport, Severity, WitnessReport};
 use crate::net::is_revocation;
 use crate::text::size;
 use std::collections::BTreeSet;
@@ -82,7 +82,7 @@ pub async fn status(args: StatusArgs, output: Output) -> ExitResult {
 /// Prints the reports, and fails only if there is no majority.
 async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(args)?;
-    let (overview, has_majority) = overview(&remote).await?;
+    let (overview, has_majority) = overview_with_mounts(&remote).await?;
     let reports: Vec<NodeReport> = overview.nodes.iter().map(|node| node.report.clone()).collect();
     output.show(&reports, || table(&reports))?;
     for problem in &overview.problems {
@@ -113,22 +113,6 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
         }
     }
     output.print_text(&overview.summary)
-}
-
-/// The state of the cluster, and whether a majority has confirmed a read. The nodes of a trial cluster do not know its
-/// mounts, so this machine adds what it sees of them.
-async fn overview(remote: &Remote) -> ExitResult<(Overview, bool)> {
-    let (mut overview, has_majority) = remote.confirmed_overview().await?;
-    let is_local = overview.nodes.iter().any(|node| node.report.address.ip().is_loopback());
-    if is_local && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster) {
-        for (id, path) in dead_mounts(&trial) {
-            overview.add_problem(dead_mount_problem(&trial, id, &path));
-            if let Some(node) = overview.nodes.iter_mut().find(|node| node.report.id == id) {
-                node.report.mount_failure = Some(DEAD_MOUNT.into());
-            }
-        }
-    }
-    Ok((overview, has_majority))
 }
 
 /// A program that waits for a dead holder gets only an error number.
