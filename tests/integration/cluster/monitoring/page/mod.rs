@@ -192,7 +192,7 @@ fn marks_a_dead_mount(cluster: &Cluster, browser: &mut Browser, port: u16) {
     let pid = label.split(", ").nth(1).and_then(|field| field.strip_prefix("process ")).expect("a process");
     run(Command::new("kill").args(["-KILL", pid]), None, PATIENCE).expect_success();
     browser.wait_until(&format!("{list}.includes('Dead or hanging')"));
-    cluster.keelfs(&["umount", "--lazy", cluster.at(1).to_str().expect("a path")]).expect_success();
+    cluster.restart(&[1]);
 }
 
 fn top(cluster: &Cluster) {
