@@ -122,6 +122,14 @@ impl LockTable {
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(is_own))
     }
 
+    /// Whether the cluster may have a lock of this owner on the inode, or may still grant one. The locks of a closed
+    /// file have no entry while they are being released, so each release on the inode counts.
+    pub(crate) fn may_be_held_by(&self, ino: Ino, owner: LockOwner) -> bool {
+        let state = self.state.lock();
+        let mut entries = state.entries.get(&ino).into_iter().flatten();
+        state.releasing.contains_key(&ino) || entries.any(|entry| entry.requester.owner == owner && entry.is_active())
+    }
+
     /// Whether a program on this mount holds a lock on the inode.
     pub fn is_locked(&self, ino: Ino) -> bool {
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(|entry| entry.granted.is_any()))

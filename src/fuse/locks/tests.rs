@@ -180,6 +180,28 @@ fn a_lock_that_is_granted_after_an_unlock_is_released_with_the_close() {
     assert_eq!(table.released(INO, 3), [requester.owner]);
 }
 
+/// Otherwise the mount would leave out an unlock that is needed.
+#[test]
+fn an_owner_may_hold_a_lock_from_its_request_until_the_end_of_its_release() {
+    for owner in [LockOwner::Posix(1), LockOwner::Flock(1)] {
+        let table = LockTable::default();
+        let requester = requester(owner, 3);
+        assert_eq!(table.begin(INO, requester), Begin::Counted);
+        assert!(table.may_be_held_by(INO, owner), "the request waits");
+        table.end(INO, requester, None);
+        assert!(!table.may_be_held_by(INO, owner), "the request was refused");
+
+        lock(&table, requester);
+        assert!(!table.may_be_held_by(INO, LockOwner::Posix(2)));
+        table.unlocked(INO, owner, LockRange { start: 0, end: 9 }, table.grants());
+        assert!(table.may_be_held_by(INO, owner), "the rest of the file is locked");
+        assert_eq!(table.released(INO, 3), [owner]);
+        assert!(table.may_be_held_by(INO, owner), "the release is in progress");
+        table.release_ended(INO);
+        assert!(!table.may_be_held_by(INO, owner));
+    }
+}
+
 #[test]
 fn a_claim_ends_with_the_last_lock() {
     let (table, one, other) =

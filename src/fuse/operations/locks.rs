@@ -3,7 +3,8 @@
 //! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
 //! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
 //! locks through which handle ([`locks`](crate::locks)), and releases the remaining ones with
-//! the handle. Closing an inode without locks needs no log entry.
+//! the handle. Closing an inode without locks needs no log entry. Nor does an unlock by an owner without locks, which
+//! some libraries send after each refused try.
 //!
 //! The reply to a close does not wait until the locks are released, because that needs a majority. The release
 //! continues in the background until it succeeds, and a new lock request on the same inode waits for it. So a program
@@ -140,7 +141,7 @@ impl Call {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
-        } else {
+        } else if self.mounted.locks.may_be_held_by(request.ino, request.owner) {
             // Not fenced: an unlock is how a program gives up a lost lock.
             let unlocked = self.proxy().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
             unlocked.map_err(|failure| of_failure(&failure, Kind::Change))?;

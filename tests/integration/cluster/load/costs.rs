@@ -64,6 +64,12 @@ fn a_polled_lock_stops_adding_entries() {
     script(&Cluster::start(1, [1]), include_str!("polled-lock.sh"));
 }
 
+/// Holds [L1].
+#[test]
+fn only_an_owner_with_a_lock_sends_its_unlock() {
+    script(&Cluster::start(1, [1]), include_str!("needless-unlock.sh"));
+}
+
 #[test]
 fn an_update_by_rename_sends_nothing_in_vain() {
     script(&Cluster::start(1, [1]), include_str!("lost-tries.sh"));
