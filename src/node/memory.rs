@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The memory to plan for each file (docs/performance.md), and for a node without files (docs/machines.md).
 const FILE_BYTES: u64 = 940;
-const BASE_BYTES: u64 = 300 << 20;
+const BASE_BYTES: u64 = 400 << 20;
 /// How many times larger a state is in memory than as a snapshot, where a small file takes about 90 bytes.
 const SNAPSHOT_TIMES: u64 = 10;
 const MIB: u64 = 1 << 20;
