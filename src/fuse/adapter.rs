@@ -11,6 +11,7 @@ use super::abi::wire;
 use super::activity::Begun;
 use super::callers::signals;
 use super::kernel_cache::notifier::PRUNES_SINCE;
+use super::memory::MemoryLimit;
 use super::mount::options::MountOptions;
 use super::mount::table::{self, MountEntry};
 use super::mounted::Mounted;
@@ -84,6 +85,8 @@ pub struct Adapter {
     /// The mount point, if the options are `ro` and `notify`.
     read_only_at: Option<PathBuf>,
     pub polling: Polling,
+    /// `None`: the process does more than serve this mount.
+    pub memory_limit: Option<MemoryLimit>,
     write_bytes_max: u32,
     /// Access lists are supported only if the kernel enforces them.
     supports_acls: bool,
@@ -98,6 +101,7 @@ impl Adapter {
             mounted,
             read_only_at: (options.read_only && options.notify).then(|| point.into()),
             polling,
+            memory_limit: None,
             write_bytes_max: options.write_bytes_max,
             supports_acls: false,
             in_flight: Arc::new(Semaphore::new(FUSE_REQUESTS_MAX)),
@@ -263,7 +267,11 @@ impl Adapter {
     }
 
     fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
-        self.polling.after_request(request.pid(), start(&self.mounted.runtime, Box::pin(task)));
+        let is_answered = start(&self.mounted.runtime, Box::pin(task));
+        if let Some(memory_limit) = &self.memory_limit {
+            memory_limit.enforce(&self.mounted);
+        }
+        self.polling.after_request(request.pid(), is_answered);
     }
 
     /// As [`Adapter::run`], for pages that the kernel writes back. The program that stored in them has continued and

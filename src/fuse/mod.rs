@@ -13,7 +13,7 @@
 //! | 5 | `files` `locks` `outage` `activity` | files in use; their locks; the last known answers for `hard`; metrics |
 //! | 6 | `fencing` | who has lost a lock or queued changes |
 //! | 7 | `mounted` `operations` | the state that all requests share; what the requests do |
-//! | 8 | `replay` | inotify for the changes of other mounts |
+//! | 8 | `replay` `memory` | inotify for the changes of other mounts; the limit on the memory of the process |
 //! | 9 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //! | 10 | `running` `start` | a mount from its start to its end |
 //!
@@ -40,6 +40,7 @@ mod fencing;
 mod files;
 mod kernel_cache;
 mod locks;
+mod memory;
 mod mount;
 mod mounted;
 mod operations;

@@ -7,6 +7,7 @@ use crate::fencing::Fencing;
 use crate::files::Files;
 use crate::kernel_cache::KernelCache;
 use crate::locks::LockTable;
+use crate::memory::MemoryLimit;
 use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
@@ -50,6 +51,7 @@ pub struct Unserved {
     options: MountOptions,
     /// The device that delivers the kernel's requests; `None` after the mount is served or has ended.
     requests: Option<OwnedFd>,
+    owns_process: bool,
 }
 
 impl Unserved {
@@ -70,7 +72,14 @@ impl Unserved {
         let (requests, entry, path) = made.map_err(|error| mount::refused(&error))??;
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
         let device_numbers = entry.and_then(|entry| entry.device_numbers());
-        Ok(Unserved { at, device_numbers, options, requests: Some(requests) })
+        Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false })
+    }
+
+    /// This process serves only this mount, so the option `memory` limits the whole process.
+    #[doc(hidden)]
+    pub fn owning_process(mut self) -> Unserved {
+        self.owns_process = true;
+        self
     }
 
     /// Wait until it has been unmounted and no process uses it any more. Must be called within a tokio runtime.
@@ -109,7 +118,9 @@ impl Unserved {
         let profile = MountProfile { release: env!("CARGO_PKG_VERSION").into(), options: self.options.summary() };
         mounted.proxy.register_mount(profile);
 
-        let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, Polling::new(device()?, EVENT_LOOPS));
+        let polling = Polling::new(device()?, EVENT_LOOPS);
+        let mut adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, polling);
+        adapter.memory_limit = self.owns_process.then(|| MemoryLimit::new(self.options.memory_bytes));
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
         let event_loops = fuser::Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(failed)?;
         let notifier = event_loops.notifier();

@@ -206,6 +206,14 @@ impl Proxy {
         tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
     }
 
+    /// Change how many bytes the cache may keep. What no longer fits is evicted at once.
+    #[doc(hidden)]
+    pub fn resize_cache(&self, bytes_max: u64) {
+        if let Some(cache) = self.shared.cache.get() {
+            cache.resize(bytes_max);
+        }
+    }
+
     /// Call this after `on_drop` if the change may be one of another client. Set it right after [`Proxy::enable_cache`].
     pub fn report_changes_of_others(&self, report: OnDrop) {
         if let Some(cache) = self.shared.cache.get() {

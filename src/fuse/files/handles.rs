@@ -125,6 +125,11 @@ impl Handles {
         self.crowded.notified().await;
     }
 
+    /// How many more inodes the kernel knows than it should.
+    pub fn excess_inodes(&self) -> usize {
+        self.held.lock().len().saturating_sub(self.known_max)
+    }
+
     pub fn is_open(&self, ino: Ino) -> bool {
         self.held.lock().get(&ino).is_some_and(|held| held.opens > 0)
     }

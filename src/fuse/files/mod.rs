@@ -87,7 +87,7 @@ impl Files {
     }
 }
 
-fn page_bytes() -> usize {
+pub fn page_bytes() -> usize {
     // SAFETY: the call takes only a number.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
 }

@@ -97,6 +97,7 @@ pub async fn serve(
     };
     let (mounting, runtime) = (proxy.clone(), tokio::runtime::Handle::current());
     let followed = request.export.path.clone();
+    let unserved = unserved.owning_process();
     let mounted =
         tokio::task::spawn_blocking(move || unserved.serve_path(mounting, (root, followed.as_bytes()), runtime)).await;
     let mounted = mounted.context(what)?.context(what)?;

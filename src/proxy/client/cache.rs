@@ -225,6 +225,10 @@ impl Cache {
         }
     }
 
+    pub(crate) fn resize(&self, bytes_max: u64) {
+        self.kept.set_capacity(bytes_max);
+    }
+
     // --- the lease
 
     /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.

@@ -1,5 +1,6 @@
-//! How many threads and how much memory a node uses, and what it logs when it stops.
+//! How many threads and how much memory a node and a mount use, and what a node logs when it stops.
 
+use crate::cluster::shell::script;
 use crate::common::{Cluster, wait_for};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use std::fs::{self, File};
@@ -54,6 +55,11 @@ fn threads_end_after_a_burst_and_the_node_stops_without_a_warning() {
         let above_info = output.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
         assert_eq!(above_info.collect::<Vec<_>>(), [""; 0], "node {node}");
     }
+}
+
+#[test]
+fn a_mount_stays_within_its_memory_when_a_large_file_follows_small_ones() {
+    script(&Cluster::start(1, []), include_str!("mount-memory.sh"));
 }
 
 /// Dropping it kills the process.

@@ -1,0 +1,114 @@
+//! Keeps the process of a mount within the memory that the manual promises: 1.25 times `memory=`, plus 128 MiB.
+//!
+//! The cache counts its answers, but the process holds more. After a program has read many small files and then a large
+//! one, the large file fills the cache, and these parts remain:
+//!
+//! * the gaps that the small answers have left in the heap, in which no piece of a large file fits;
+//! * the cache's table, which never shrinks;
+//! * what the mount records about each inode that the kernel knows.
+//!
+//! The size of the gaps depends on the allocator, and on the order of the requests. So the mount measures its process.
+//! At the limit, it returns free pages to the system, and shrinks the cache. The cache grows again when there is room.
+//!
+//! Cost: returning the pages pauses the mount, for about 30 ms with the default `memory=`.
+
+use crate::files::page_bytes;
+use crate::mounted::Mounted;
+use parking_lot::Mutex;
+use std::time::{Duration, Instant};
+
+/// The part of the promised 128 MiB that the heap may use. The rest is for the program's code, and for the growth between
+/// two measurements.
+const FIXED_BYTES: u64 = 80 << 20;
+/// What the mount needs for an inode that the kernel knows.
+const INODE_BYTES: u64 = 700;
+/// The cache shrinks by at least one such part of `memory=` at a time.
+const SHRINK_STEPS: u64 = 32;
+const MEASURE_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a cache that was shrunk may grow again.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+
+pub struct MemoryLimit {
+    /// The mount option `memory`.
+    cache_bytes_max: u64,
+    state: Mutex<LimitState>,
+}
+
+struct LimitState {
+    cache_bytes: u64,
+    measured: Instant,
+    adjusted: Instant,
+}
+
+impl MemoryLimit {
+    pub fn new(cache_bytes_max: u64) -> MemoryLimit {
+        let now = Instant::now();
+        let state = LimitState { cache_bytes: cache_bytes_max, measured: now, adjusted: now };
+        MemoryLimit { cache_bytes_max, state: Mutex::new(state) }
+    }
+
+    /// Call this after each request, on a thread that runs no tasks. An idle mount does not grow.
+    pub fn enforce(&self, mounted: &Mounted) {
+        let Some(mut state) = self.state.try_lock() else { return };
+        let now = Instant::now();
+        if now < state.measured + MEASURE_INTERVAL {
+            return;
+        }
+        state.measured = now;
+        let limit = self.limit(mounted);
+        let must_shrink = state.cache_bytes > self.cache_bytes_min() && resident_bytes() > limit;
+        let may_grow = state.cache_bytes < self.cache_bytes_max && now >= state.adjusted + REVIEW_INTERVAL;
+        if !must_shrink && !may_grow {
+            return;
+        }
+        return_free_pages();
+        let fitting = self.fitting(state.cache_bytes, limit);
+        if must_shrink {
+            // Busy readers take the pages of their buffers again at once. Only a smaller cache ends that cycle.
+            let largest = state.cache_bytes - self.cache_bytes_max / SHRINK_STEPS;
+            state.cache_bytes = fitting.min(largest).max(self.cache_bytes_min());
+            mounted.proxy.resize_cache(state.cache_bytes);
+            return_free_pages();
+        } else {
+            state.cache_bytes = fitting.max(state.cache_bytes).min(self.cache_bytes_max);
+            mounted.proxy.resize_cache(state.cache_bytes);
+        }
+        state.adjusted = now;
+    }
+
+    /// Before Linux 6.18, the kernel may know any number of inodes, and no size of the cache could make up for them.
+    fn limit(&self, mounted: &Mounted) -> u64 {
+        let excess_inodes = mounted.files.handles().excess_inodes() as u64;
+        let beside_cache = self.cache_bytes_max / 4 + FIXED_BYTES + excess_inodes * INODE_BYTES;
+        self.cache_bytes_max.saturating_add(beside_cache)
+    }
+
+    /// The size of the cache with which the process stays well below the limit. Without that distance, each further read
+    /// would reach the limit again.
+    fn fitting(&self, cache_bytes: u64, limit: u64) -> u64 {
+        let target = limit - self.cache_bytes_max / 8;
+        cache_bytes.saturating_add(target).saturating_sub(resident_bytes())
+    }
+
+    /// Reading ahead needs this much.
+    fn cache_bytes_min(&self) -> u64 {
+        self.cache_bytes_max / 4
+    }
+}
+
+/// The resident memory of this process, without mapped files. 0: there is no `/proc`.
+fn resident_bytes() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages: Vec<u64> = statm.split_whitespace().flat_map(str::parse).collect();
+    let [_, resident, of_files, ..] = pages[..] else { return 0 };
+    resident.saturating_sub(of_files) * page_bytes() as u64
+}
+
+/// glibc returns freed memory by itself only at the top of a heap.
+fn return_free_pages() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call has no preconditions.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
