@@ -14,6 +14,19 @@ pub struct KernelInodes {
     inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
 }
 
+/// A [resize](KernelInode::begin_resize) lasts while this exists, however its request ends.
+pub struct ResizeGuard {
+    inodes: Arc<KernelInodes>,
+    ino: Ino,
+    tid: u32,
+}
+
+impl Drop for ResizeGuard {
+    fn drop(&mut self) {
+        self.inodes.with(self.ino, |inode| inode.end_resize(self.tid));
+    }
+}
+
 impl KernelInodes {
     pub fn new(root: Arc<Root>) -> Arc<KernelInodes> {
         Arc::new(KernelInodes { root, inodes: Mutex::default() })
@@ -31,6 +44,11 @@ impl KernelInodes {
     /// `None`: the kernel does not know the inode.
     pub fn with<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> T) -> Option<T> {
         self.inodes.lock().get_mut(&ino).map(|inode| then(inode.at(Instant::now())))
+    }
+
+    pub fn begin_resize(self: &Arc<Self>, ino: Ino, tid: u32) -> ResizeGuard {
+        self.with(ino, |inode| inode.begin_resize());
+        ResizeGuard { inodes: self.clone(), ino, tid }
     }
 
     pub fn forget(&self, ino: Ino) {

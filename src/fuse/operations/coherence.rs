@@ -1,6 +1,6 @@
 //! Keeps the kernel's copy of an inode current.
 //!
-//! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and
+//! `stat` usually returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and
 //! `copy_file_range` use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since
 //! the request began: a write, an unlink, a notification, or another reply, even an older one. docs/kernel.md has the
 //! facts with their sources, and `kernel_cache/inode/tests` searches a model of them. So the mount does not
@@ -10,6 +10,7 @@
 //! |---|---|
 //! | the content | a notification drops the pages. Nothing raises the size until their [readers](crate::kernel_cache::readers) have let go |
 //! | an open file has grown | a notification raises the size, and discards the replies with a smaller one |
+//! | a file grows while this mount extends it by a truncation or an allocation | the same notification, even for a closed file, because `stat` may then be limited to the copy's size |
 //! | a file has shrunk before `SEEK_END` or a read of pages | the [refresher](crate::kernel_cache::refresher) asks until the kernel has taken the size |
 //! | mode, owner, links, otherwise a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
 //! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
@@ -23,6 +24,7 @@
 
 use super::call::Call;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
+use crate::kernel_cache::inodes::ResizeGuard;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use crate::mounted::Mounted;
 use fuser::Errno;
@@ -117,6 +119,14 @@ impl Call {
         };
         self.with_lock(ino, lock, refresh).await;
         Ok(())
+    }
+
+    /// This request gives the file at least this size. Keep the result until the reply, and call this before any wait.
+    pub fn begin_resize(&self, ino: Ino, size: u64) -> Option<ResizeGuard> {
+        if size == 0 {
+            return None;
+        }
+        Some(self.mounted.kernel.inodes().begin_resize(ino, self.tid))
     }
 
     /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this

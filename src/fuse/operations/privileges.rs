@@ -54,6 +54,7 @@ impl Call {
         mut changes: AttributeChanges,
         keeps_setuid: bool,
     ) -> Result<Attributes, Errno> {
+        let _resize = self.begin_resize(ino, changes.size.unwrap_or(0));
         self.check_set_attributes(ino, &changes).await?;
         let (giver, sets_mode) = (self.giver(), changes.mode.is_some());
         let is_copy_up = self.handles().replace_giver(ino, None) == Some(giver);

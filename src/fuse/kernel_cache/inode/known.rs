@@ -36,6 +36,8 @@ pub struct Size {
     pub refreshing: Option<Attributes>,
     /// A notification that raises the size is being sent.
     pub is_extending: bool,
+    /// The [resizes](KernelInode::begin_resize) that await their reply.
+    pub(super) resizes: u32,
 }
 
 #[derive(Default)]

@@ -24,6 +24,8 @@ pub struct Replies {
     pub protected: Unprocessed,
     /// The last one that the kernel takes even after newer ones. The kernel locks the inode for such a request.
     pub(super) unconditional: Unprocessed,
+    /// Those that end a resize.
+    pub(super) resizing: Unprocessed,
     /// Those after which the kernel lowers the number of links.
     pub unlinking: Unprocessed,
 }

@@ -36,11 +36,13 @@ impl KernelInode {
         // A seek needs no pages, so a notification helps it only by raising the size.
         let is_invalidated =
             self.replies.invalidating.until(caller).is_some() && (has_grown || purpose != Purpose::SeekEnd);
-        if is_reply_enough && !may_seem_shorter && !is_invalidated {
+        // `least` does not help here, because it counts replies that the kernel may have discarded for the resize.
+        let is_stat_limited = purpose == Purpose::Unknown && self.is_resizing(caller);
+        if is_reply_enough && !may_seem_shorter && !is_invalidated && !is_stat_limited {
             return None;
         }
         let drop_from = self.has_outdated_pages().then_some(0);
-        let is_needed = drop_from.is_some() || has_grown;
+        let is_needed = drop_from.is_some() || has_grown || is_stat_limited;
         let awaits_readers = drop_from.is_some();
         is_needed.then_some(Update { drop_from, awaits_readers, discards, extend_to: Some(size) })
     }
@@ -60,6 +62,23 @@ impl KernelInode {
         self.size.most = self.size.most.max(size);
         self.replies.invalidating.add(caller.tid, self.now, PROCESS_TIME);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
+    }
+
+    /// A *resize* has arrived: a truncation or an allocation that may extend the file. Until its caller has processed
+    /// the reply, the kernel discards all other replies, and `stat` on Linux 7.3 shows at most the size in the copy.
+    pub fn begin_resize(&mut self) {
+        self.size.resizes = self.size.resizes.saturating_add(1);
+    }
+
+    /// This thread is about to get the reply to its resize.
+    pub fn end_resize(&mut self, tid: u32) {
+        self.size.resizes = self.size.resizes.saturating_sub(1);
+        self.replies.resizing.add(tid, self.now, PROCESS_TIME);
+    }
+
+    /// Whether a resize may still be running when the caller processes a reply that is sent now.
+    fn is_resizing(&self, caller: Caller) -> bool {
+        self.size.resizes > 0 || self.replies.resizing.until(caller).is_some_and(|until| until > self.now)
     }
 
     /// This thread gets the reply to a truncation, after which the kernel discards all others in flight.

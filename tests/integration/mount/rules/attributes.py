@@ -1,5 +1,6 @@
 """The rules for the kernel's copy of an inode. Each scene names its rules as docs/kernel.md does."""
 
+import itertools
 import os
 import time
 
@@ -24,6 +25,29 @@ def expect_request_after_rename(scene, kernel):
 
     scene.path.rename(scene.there / "new")
     scene.expect_uncached("new", attribute_time)
+
+
+def expect_extension_during(scene, kernel, send_resize):
+    """A round is repeated if its request for attributes has missed the resize."""
+    resizer = scene.thread()
+    sizes = itertools.count(100)
+
+    def is_extended_after_reply():
+        size = next(sizes)
+        kernel.reply(send_resize(size, resizer))
+        kernel.getattr(scene.file)
+        return f"extend to {size}" in kernel.take_notifications(scene.file)
+
+    def is_extended_before_reply():
+        time.sleep(2 * PROCESS_TIME)
+        size = next(sizes)
+        request = send_resize(size, resizer)
+        kernel.getattr(scene.file)
+        kernel.reply(request)
+        return f"extend to {size - 1}" in kernel.take_notifications(scene.file)
+
+    until(is_extended_after_reply)
+    until(is_extended_before_reply)
 
 
 @play
@@ -132,6 +156,19 @@ def a_write_through_the_page_cache_drops_no_pages(scene, kernel):
     kernel.read_page(index, handle)
     kernel.write(index, handle, offset=8191)
     assert "drop pages" not in kernel.take_notifications(index)
+
+
+@play
+def stat_raises_the_size_during_a_truncation(scene, kernel):
+    """ExtendDuringResize"""
+    expect_extension_during(scene, kernel, lambda size, thread: kernel.send_truncate(scene.file, size, thread))
+
+
+@play
+def stat_raises_the_size_during_an_allocation(scene, kernel):
+    """ExtendDuringResize"""
+    handle = kernel.open(scene.file)
+    expect_extension_during(scene, kernel, lambda size, thread: kernel.send_fallocate(scene.file, handle, size, thread))
 
 
 @play

@@ -18,8 +18,9 @@ AS_STRANGER = ["setpriv", f"--reuid={STRANGER}", *CAPABILITY]
 ROOT = 1
 LOOKUP, GETATTR, SETATTR, RMDIR, RENAME = 1, 3, 4, 11, 12
 OPEN, READ, WRITE, GETXATTR, LISTXATTR, INIT = 14, 15, 16, 22, 23, 26
+FALLOCATE = 43
 NOTIFY_INVAL_INODE, NOTIFY_STORE = 2, 4
-FATTR_ATIME = 1 << 4
+FATTR_SIZE, FATTR_ATIME = 1 << 3, 1 << 4
 FOPEN_DIRECT_IO = 1 << 0
 LOCKS_AND_ACLS = 1 << 1 | 1 << 10 | 1 << 20
 
@@ -120,6 +121,12 @@ class Kernel:
 
     def set_access_time(self, node, thread=None):
         self.call(SETATTR, node, struct.pack("I84x", FATTR_ATIME), thread)
+
+    def send_truncate(self, node, size, thread=None):
+        return self.send(SETATTR, node, struct.pack("I12xQ64x", FATTR_SIZE, size), thread)
+
+    def send_fallocate(self, node, handle, size, thread=None):
+        return self.send(FALLOCATE, node, struct.pack("3Q8x", handle, 0, size), thread)
 
     def open(self, node, thread=None, user=0):
         return struct.unpack_from("Q", self.call(OPEN, node, struct.pack("I4x", os.O_RDWR), thread, user))[0]

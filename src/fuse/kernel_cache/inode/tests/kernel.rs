@@ -16,6 +16,7 @@ pub struct Kernel {
     pub write_reply: Option<u8>,
     /// The size in an unprocessed reply to a change of attributes, which the kernel never discards.
     pub unconditional_reply: Option<u8>,
+    pub resize: Option<ResizeStage>,
     pub threads: [Thread; 2],
     pub refresh: Option<Refresh>,
 }
@@ -44,6 +45,14 @@ pub enum Stage {
         value: u8,
         may_cache: bool,
     },
+}
+
+/// A truncation or an allocation that extends the file. In all stages, the kernel discards other replies.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ResizeStage {
+    Asked,
+    Applied { size: u8 },
+    Replied { size: u8 },
 }
 
 /// An unprocessed reply to the refresher.
@@ -79,6 +88,16 @@ impl Kernel {
         if size > self.copy {
             self.update(size, false);
         }
+    }
+
+    /// The size that `stat` returns on Linux 7.3. Earlier kernels always return that of the reply.
+    pub fn size_for_stat(&self, replied: u8) -> u8 {
+        if self.resize.is_some() { replied.min(self.copy) } else { replied }
+    }
+
+    /// Whether the caller of a change of attributes or of a resize has not processed its reply yet.
+    pub fn has_reply_to_change(&self) -> bool {
+        self.unconditional_reply.is_some() || matches!(self.resize, Some(ResizeStage::Replied { .. }))
     }
 
     pub fn has_thread(&self, is_wanted: impl Fn(Stage) -> bool) -> bool {

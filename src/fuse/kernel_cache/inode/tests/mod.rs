@@ -12,7 +12,7 @@
 //! | [`world`] | the steps, with the mount's calls of the real type and the assumptions about time |
 //! | [`search`] | the search, and which worlds count as the same |
 //!
-//! Caveat: the real type has a known [gap](rules::Gap), which V13 allows. The model closes the gap in the one setting
+//! Caveat: the real type has known [gaps](rules::Gap), which V13 allows. The model closes each gap in the settings
 //! that it affects, and a test shows the wrong result that the mount can still give.
 //!
 //! Absent: links, and files that shrink and grow in turn. The test of real mounts covers them.

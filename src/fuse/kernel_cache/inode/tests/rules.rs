@@ -22,6 +22,8 @@ pub enum Rule {
     NotifyBeforeOwnChange,
     /// A notification raises the size.
     Extend,
+    /// During a resize of this mount, each `stat` raises the size, also that of a closed file.
+    ExtendDuringResize,
     /// The pages are dropped before the size rises.
     DropPagesFirst,
     /// Threads that have found a page look at the size before it rises.
@@ -39,7 +41,7 @@ pub enum Rule {
 }
 
 /// Each rule, with a setting that needs it.
-pub const RULES: [(Rule, Setting); 17] = [
+pub const RULES: [(Rule, Setting); 20] = [
     (Rule::Notify, BY_HANDLE),
     (Rule::NotifyOnlyIfGranted, BY_HANDLE),
     (Rule::NotifyOnlyWithinLease, BY_HANDLE),
@@ -50,6 +52,9 @@ pub const RULES: [(Rule, Setting); 17] = [
     (Rule::SteadyOnlyIfNoAclWasRead, BY_ACL),
     (Rule::NotifyBeforeOwnChange, OVERWRITTEN_HERE),
     (Rule::Extend, GROWING),
+    (Rule::ExtendDuringResize, TRUNCATED_BY_PATH),
+    (Rule::ExtendDuringResize, TRUNCATED_HERE),
+    (Rule::ExtendDuringResize, ALLOCATED_HERE),
     (Rule::DropPagesFirst, GROWING),
     (Rule::AwaitReaders, GROWING),
     (Rule::AwaitUnconditional, GROWING),
@@ -64,6 +69,15 @@ pub const RULES: [(Rule, Setting); 17] = [
 pub enum Gap {
     /// New permissions count as accepted although an older reply overtakes them, so writes no longer give way.
     OvertakenPermissions,
+    /// A truncation begins after the reply to a `stat` was sent, and before that reply is processed.
+    TruncationAfterReply,
+}
+
+/// A call of this mount that extends the file, and whose reply may come long after the cluster has applied it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resize {
+    Truncate,
+    Fallocate,
 }
 
 /// What the threads do with the value.
@@ -82,6 +96,8 @@ pub enum Call {
     AccessByAcl,
     /// `fstat` of a file that is overwritten, so that only its times change.
     Stat,
+    /// `stat` of a file that grows.
+    StatSize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,17 +107,32 @@ pub struct Setting {
     pub has_writer: bool,
     /// A write or a `chown` on this mount can change the value too.
     pub has_own_changes: bool,
+    /// So can this call.
+    pub resize: Option<Resize>,
+    /// A program on this mount has the file open.
+    pub is_open: bool,
     /// A thread processes its reply in time, and before the next change completes.
     pub is_prompt: bool,
     /// The model corrects the real type in this case.
     pub closes: Option<Gap>,
 }
 
-const GROWING: Setting =
-    Setting { call: Call::SeekEnd, has_writer: false, has_own_changes: false, is_prompt: false, closes: None };
+const GROWING: Setting = Setting {
+    call: Call::SeekEnd,
+    has_writer: false,
+    has_own_changes: false,
+    resize: None,
+    is_open: true,
+    is_prompt: false,
+    closes: None,
+};
 const GROWING_WITH_WRITER: Setting = Setting { has_writer: true, ..GROWING };
 const GROWING_HERE: Setting = Setting { has_own_changes: true, ..GROWING };
 const OVERWRITTEN_HERE: Setting = Setting { call: Call::Stat, ..GROWING_HERE };
+const ALLOCATED_HERE: Setting = Setting { call: Call::StatSize, resize: Some(Resize::Fallocate), ..GROWING };
+const TRUNCATED_HERE: Setting =
+    Setting { resize: Some(Resize::Truncate), closes: Some(Gap::TruncationAfterReply), ..ALLOCATED_HERE };
+const TRUNCATED_BY_PATH: Setting = Setting { is_open: false, ..TRUNCATED_HERE };
 const SHRINKING: Setting = Setting { call: Call::SeekBack, ..GROWING };
 const OPEN_WITH_WRITER: Setting = Setting { call: Call::Open, ..GROWING_WITH_WRITER };
 const BY_ACL: Setting = Setting { call: Call::AccessByAcl, ..GROWING };
@@ -111,11 +142,14 @@ const BY_PATH: Setting = Setting { call: Call::AccessByPath, is_prompt: true, ..
 const BY_PATH_WITH_WRITER: Setting = Setting { has_writer: true, closes: Some(Gap::OvertakenPermissions), ..BY_PATH };
 
 /// What is promised. V13 names the rest: the checks of the kernel alone, if a thread is late or a writer is busy.
-pub const SETTINGS: [Setting; 11] = [
+pub const SETTINGS: [Setting; 14] = [
     GROWING,
     GROWING_WITH_WRITER,
     GROWING_HERE,
     OVERWRITTEN_HERE,
+    ALLOCATED_HERE,
+    TRUNCATED_HERE,
+    TRUNCATED_BY_PATH,
     SHRINKING,
     OPEN_WITH_WRITER,
     BY_ACL,

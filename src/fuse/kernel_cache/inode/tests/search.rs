@@ -49,9 +49,10 @@ fn fingerprint(world: &World) -> u64 {
     let KernelInode { newest, accepted, has_new_permissions, size, pages, caching, replies, now, name: _, lock: _ } =
         &world.inode;
     let mut hasher = DefaultHasher::new();
-    let Kernel { copy, is_cached, page, held_page, acl, write_reply, unconditional_reply, threads, refresh } =
+    let Kernel { copy, is_cached, page, held_page, acl, write_reply, unconditional_reply, resize, threads, refresh } =
         world.kernel;
     (world.cluster, copy, is_cached, page, held_page, acl, write_reply, unconditional_reply).hash(&mut hasher);
+    (resize, replies.resizing.until > Some(*now), replies.unconditional.until > Some(*now)).hash(&mut hasher);
     (newest.change, accepted.permissions, accepted.size, has_new_permissions).hash(&mut hasher);
     (size.least, size.most, pages.version, caching.is_settled, caching.granted.is_some()).hash(&mut hasher);
     (caching.steadiness, caching.is_created, world.inode.may_have_acl(), world.inode.uses_pages()).hash(&mut hasher);

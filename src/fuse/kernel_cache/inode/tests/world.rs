@@ -1,8 +1,8 @@
 //! The steps of the model. Those of the mount call the real type as `operations::coherence` and
 //! `kernel_cache::attributes` do. Without a rule, the mount ignores or overrides one result of the type.
 
-use super::kernel::{Kernel, Refresh, Stage, Thread};
-use super::rules::{Call, Gap, Rule, Setting};
+use super::kernel::{Kernel, Refresh, ResizeStage, Stage, Thread};
+use super::rules::{Call, Gap, Resize, Rule, Setting};
 use crate::kernel_cache::inode::known::Steadiness;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
@@ -14,7 +14,7 @@ const VALUE_MAX: u8 = 3;
 const READER_TID: u32 = 3;
 pub const WRITER_TID: u32 = 4;
 
-/// A number names one of the two calling threads.
+/// A number is the new size in a step of a resize, and otherwise names one of the two calling threads.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     MountHearsOfChange,
@@ -34,6 +34,10 @@ pub enum Step {
     WriterProcessesReply,
     MountRepliesToSetattr,
     SetattrProcessesReply,
+    ResizeBegins,
+    ClusterAppliesResize,
+    MountRepliesToResize(u8),
+    ResizeProcessesReply(u8),
     RefresherProcessesReply,
     ThreadBegins(usize),
     MountHandlesRequest(usize),
@@ -67,7 +71,7 @@ fn attributes(call: Call, value: u8) -> Attributes {
     let change = LogIndex(value.into());
     let file = Attributes { change, ..crate::tests::attributes() };
     match call {
-        Call::SeekEnd => Attributes { size: value.into(), version: change, ..file },
+        Call::SeekEnd | Call::StatSize => Attributes { size: value.into(), version: change, ..file },
         Call::SeekBack => Attributes { size: (VALUE_MAX - value).into(), version: change, ..file },
         Call::Open | Call::AccessByHandle | Call::AccessByPath => Attributes { uid: value.into(), ..file },
         Call::AccessByAcl | Call::Stat => file,
@@ -121,6 +125,8 @@ impl World {
             (Step::WriterProcessesReply, is_writing),
             (Step::MountRepliesToSetattr, grows && !setting.has_writer && kernel.unconditional_reply.is_none()),
             (Step::SetattrProcessesReply, kernel.unconditional_reply.is_some()),
+            (Step::ResizeBegins, self.may_resize_begin()),
+            (Step::ClusterAppliesResize, kernel.resize == Some(ResizeStage::Asked) && self.may_value_change()),
             (Step::RefresherProcessesReply, kernel.refresh.is_some()),
         ];
         let mut steps = Vec::with_capacity(conditions.len());
@@ -128,6 +134,11 @@ impl World {
             if is_possible {
                 steps.push(step);
             }
+        }
+        match kernel.resize {
+            None | Some(ResizeStage::Asked) => {}
+            Some(ResizeStage::Applied { size }) => steps.push(Step::MountRepliesToResize(size)),
+            Some(ResizeStage::Replied { size }) => steps.push(Step::ResizeProcessesReply(size)),
         }
         for (number, thread) in kernel.threads.iter().enumerate() {
             match thread.stage {
@@ -139,6 +150,11 @@ impl World {
             }
         }
         steps
+    }
+
+    fn may_resize_begin(&self) -> bool {
+        let is_in_gap = self.setting.closes == Some(Gap::TruncationAfterReply) && self.kernel.has_replies();
+        self.setting.resize.is_some() && self.kernel.resize.is_none() && !is_in_gap
     }
 
     fn may_change_complete(&self) -> bool {
@@ -155,13 +171,13 @@ impl World {
     fn may_moment_pass(&self) -> bool {
         let is_running = self.kernel.has_thread(|stage| matches!(stage, Stage::Asked | Stage::Replied { .. }));
         let awaits_thread = self.setting.is_prompt && is_running;
-        !awaits_thread && self.kernel.write_reply.is_none() && self.kernel.unconditional_reply.is_none()
+        !awaits_thread && self.kernel.write_reply.is_none() && !self.kernel.has_reply_to_change()
     }
 
     /// Assumption: each call ends within a second. A file with a busy writer never stays the same for so long.
     fn may_second_pass(&self) -> bool {
         let has_call = self.kernel.has_thread(|stage| stage != Stage::Idle) || self.kernel.write_reply.is_some();
-        !has_call && !self.setting.has_writer && self.kernel.unconditional_reply.is_none()
+        !has_call && !self.setting.has_writer && !self.kernel.has_reply_to_change()
     }
 
     pub fn after(mut self, step: Step) -> Result<World, MustWait> {
@@ -198,6 +214,14 @@ impl World {
                 self.kernel.update(size, false);
                 self.inode.end_unconditional(WRITER_TID);
             }
+            Step::ResizeBegins => self.begin_resize(),
+            Step::ClusterAppliesResize => {
+                self.notify_before_own_change();
+                self.cluster.value += 1;
+                self.kernel.resize = Some(ResizeStage::Applied { size: self.cluster.value });
+            }
+            Step::MountRepliesToResize(size) => self.reply_to_resize(size),
+            Step::ResizeProcessesReply(size) => self.process_resize(size),
             Step::RefresherProcessesReply => self.process_refresh(),
             Step::ThreadBegins(thread) => {
                 self.kernel.threads[thread].least = self.cluster.value;
@@ -237,7 +261,7 @@ impl World {
     fn process_reply(&mut self, thread: usize) {
         let Thread { stage, is_lookup, is_overtaken, .. } = self.kernel.threads[thread];
         let Stage::Replied { value, may_cache } = stage else { panic!("the thread has no reply") };
-        if !is_overtaken {
+        if !is_overtaken && self.kernel.resize.is_none() {
             self.kernel.update(value, may_cache);
         }
         if is_lookup {
@@ -247,10 +271,18 @@ impl World {
         }
     }
 
-    /// `shown`: what `stat` would return.
+    fn process_resize(&mut self, size: u8) {
+        let sets_size = self.setting.resize == Some(Resize::Truncate);
+        let size = if sets_size { size } else { size.max(self.kernel.copy) };
+        self.kernel.update(size, false);
+        self.kernel.resize = None;
+    }
+
+    /// `shown`: the value in the reply, or in the cached attributes.
     fn end_call(&mut self, thread: usize, shown: u8) {
         let used = match self.setting.call {
             Call::Stat => shown,
+            Call::StatSize => self.kernel.size_for_stat(shown),
             Call::AccessByAcl => self.use_acl(),
             Call::Open if self.has(Rule::CheckAgain) && self.inode.has_new_permissions => self.cluster.value,
             _ => self.kernel.copy,
@@ -299,11 +331,39 @@ impl World {
         found
     }
 
-    /// As `Call::write` or `Call::change_attributes`. The kernel takes an append to begin at the size in its copy.
-    fn apply_own_change(&mut self) -> Result<(), MustWait> {
+    fn notify_before_own_change(&mut self) {
         if self.has(Rule::NotifyBeforeOwnChange) && self.inode.revoke_grant().is_some() && self.cluster.has_lease {
             self.kernel.invalidate();
         }
+    }
+
+    /// As `Call::begin_resize`.
+    fn begin_resize(&mut self) {
+        self.kernel.resize = Some(ResizeStage::Asked);
+        if self.has(Rule::ExtendDuringResize) {
+            self.inode.begin_resize();
+        }
+    }
+
+    /// As `Call::after_truncation`, or as `Call::after_change` for an allocation.
+    fn reply_to_resize(&mut self, size: u8) {
+        let changed = attributes(self.setting.call, size);
+        self.inode.learn(&changed);
+        if self.setting.resize == Some(Resize::Truncate) {
+            self.inode.note_truncation(&changed, WRITER_TID);
+        } else {
+            self.inode.note_write_end(changed.size);
+            self.inode.note_change(changed.size, self.new_caller(WRITER_TID));
+        }
+        if self.has(Rule::ExtendDuringResize) {
+            self.inode.end_resize(WRITER_TID);
+        }
+        self.kernel.resize = Some(ResizeStage::Replied { size });
+    }
+
+    /// As `Call::write` or `Call::change_attributes`. The kernel takes an append to begin at the size in its copy.
+    fn apply_own_change(&mut self) -> Result<(), MustWait> {
+        self.notify_before_own_change();
         self.cluster.value += 1;
         let written = attributes(self.setting.call, self.cluster.value);
         if self.setting.call == Call::AccessByHandle {
@@ -338,7 +398,7 @@ impl World {
         }
         let seeks = matches!(self.setting.call, Call::SeekEnd | Call::SeekBack);
         let purpose = if seeks { Purpose::SeekEnd } else { Purpose::Unknown };
-        let update = self.inode.update(caller, true, purpose);
+        let update = self.inode.update(caller, self.setting.is_open, purpose);
         if let Some(update) = update {
             self.wait_until(self.inode.replies.protected.until(caller))?;
             self.inode.note_update(update, caller);
@@ -401,7 +461,7 @@ impl World {
             return Err(MustWait);
         }
         if let Some(size) = update.extend_to
-            && self.setting.call == Call::SeekEnd
+            && matches!(self.setting.call, Call::SeekEnd | Call::StatSize)
             && self.has(Rule::Extend)
         {
             self.kernel.extend(size as u8);
