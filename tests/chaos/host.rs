@@ -1,6 +1,8 @@
 //! What the harness needs from the machine: commands, network namespaces and loop-mounted file systems, and their
 //! removal after a run.
 
+use rustix::mount::{MountPropagationFlags, mount_change};
+use rustix::thread::UnshareFlags;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -157,6 +159,18 @@ fn enter(name: &str) {
     let kind = rustix::thread::LinkNameSpaceType::Network;
     rustix::thread::move_into_link_name_space(std::os::fd::AsFd::as_fd(&file), Some(kind))
         .unwrap_or_else(|e| panic!("cannot enter {path}: {e}"));
+}
+
+/// Give this thread and its children a mount namespace of their own.
+///
+/// Any other program that creates a mount namespace would otherwise get a copy of the disks' mounts. That copy keeps a
+/// file system alive after a simulated power failure, so mounting the image again would find it still shut down.
+pub fn isolate_mounts() {
+    // SAFETY: the thread keeps sharing its descriptors.
+    let unshared = unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNS) };
+    unshared.unwrap_or_else(|e| panic!("cannot create a mount namespace: {e}"));
+    let private = mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC);
+    private.unwrap_or_else(|e| panic!("cannot make the mounts private: {e}"));
 }
 
 /// End all processes in a namespace except this one, and remove it.

@@ -147,6 +147,8 @@ fn chaos(arguments: Arguments) -> ExitCode {
     let root = root(&arguments);
     host::sweep(&root);
     let network = Rc::new(Network::build(cluster::EXTRA_NODE));
+    // The network comes first: if this process is killed, the next sweep must find its namespaces in /run/netns.
+    host::isolate_mounts();
     let passed = match arguments.failover {
         Some(kills) => fail_over(&arguments, kills, &root, &network),
         None => run_all(&arguments, &chosen, &root, &network),
