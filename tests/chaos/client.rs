@@ -21,6 +21,8 @@ pub struct Task {
     pub mounts: Vec<PathBuf>,
     /// The index of the client's own mount.
     pub own: usize,
+    /// The number of the thread for the first of all workloads. No other process in the run has the same numbers.
+    pub first_client: u64,
     /// The words that run keelfs on the machine of that mount, and those that name the cluster.
     pub keelfs: (Vec<String>, Vec<String>),
     pub workloads: Vec<String>,
@@ -151,7 +153,7 @@ pub fn main(task: &str) -> std::process::ExitCode {
         all.filter(|(_, workload)| task.workloads.iter().any(|name| name == workload.name)).collect();
     std::thread::scope(|scope| {
         for (number, workload) in chosen {
-            let client = (task.own as u64 + 1) * 100 + number as u64;
+            let client = task.first_client + number as u64;
             let (task, recorder, stop) = (&task, &recorder, &stop);
             scope.spawn(move || {
                 let rng = Rng::with_seed(task.seed ^ client.wrapping_mul(0x1234_5678_9abc_def1));

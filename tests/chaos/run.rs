@@ -33,6 +33,8 @@ const CALLS_PER_SECOND_OF_OUTAGES_MIN: u64 = 1;
 const EXPIRIES_BY_CLOCK_MIN: usize = 3;
 /// How many calls must be checked against a log whose beginning was purged.
 const JUDGED_BY_LOG_MIN: usize = 100;
+/// How many calls end a run. The first ones may not count for the log, because no read has seen a new version yet.
+const CLOSING_CALLS: usize = 2 * JUDGED_BY_LOG_MIN;
 const DEFAULT_TIMEOUT_S: u64 = 30;
 /// Number of workloads in one run.
 const WORKLOADS: usize = 6;
@@ -121,7 +123,9 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     }
     prepare(&cluster, &chosen)?;
     stages.end("prepare");
-    let mut clients = Clients::start(&cluster, plan, &chosen)?;
+    let started = now();
+    let main_phase = Phase { suffix: "", first_client: 0, workloads: &report.workloads, ease: plan.ease, started };
+    let mut clients = Clients::start(&cluster, plan, &main_phase)?;
     std::thread::sleep(WARM_UP);
     if plan.mixed.is_some() {
         // The release that leads last meets the first fault.
@@ -143,13 +147,43 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     std::thread::sleep(if clocks { COOL_DOWN_OF_CLOCKS } else { COOL_DOWN * plan.ease as u32 });
     report.violations.extend(clients.stop());
     stages.end("clients");
-    let history = History::load(&clients.histories).map_err(|e| format!("cannot read the history: {e}"))?;
+    let mut history = load(&clients.histories)?;
     count(&history, healed, plan, report);
     healthy?;
+    // The log of write-behind is not replayed.
+    if !cluster.setup.write_behind {
+        let closing_histories = make_closing_calls(&cluster, plan, started, report)?;
+        history = load(&[clients.histories.as_slice(), &closing_histories].concat())?;
+        stages.end("closing");
+    }
     report.violations.extend(unexpected_ends(&mut cluster));
     let result = check(&mut cluster, &chosen, &history, report, &mut stages);
     report.stages = stages.summary;
     result
+}
+
+fn load(histories: &[PathBuf]) -> Result<History, String> {
+    History::load(histories).map_err(|e| format!("cannot read the history: {e}"))
+}
+
+/// End the log with small entries, and return the histories of their calls.
+///
+/// A node can purge its log at any time until it stops, also because the clients have ended. It keeps only the last
+/// megabytes, which a few large files can fill. These calls fit there, so enough calls can be checked against the log.
+fn make_closing_calls(
+    cluster: &Cluster,
+    plan: &Plan,
+    started: Nanos,
+    report: &mut Report,
+) -> Result<Vec<PathBuf>, String> {
+    let first_client = workload::ALL.len() as u64;
+    let phase = Phase { suffix: "-closing", first_client, workloads: &["register"], ease: 1, started };
+    let mut clients = Clients::start(cluster, plan, &phase)?;
+    // A history cannot be read before its client has begun, or while its last line is incomplete.
+    until(PATIENCE, || load(&clients.histories).is_ok_and(|history| history.ops.len() >= CLOSING_CALLS));
+    report.violations.extend(clients.stop());
+    report_errors(&load(&clients.histories)?, plan, report);
+    Ok(clients.histories.clone())
 }
 
 /// The duration of each part of a run.
@@ -240,6 +274,18 @@ fn run_episodes(plan: &Plan, cluster: &mut Cluster, rng: &mut Rng, report: &mut 
     Ok(())
 }
 
+/// What the clients do in one part of a run.
+struct Phase<'a> {
+    /// For the names of their files.
+    suffix: &'static str,
+    /// Added to the numbers of their threads.
+    first_client: u64,
+    workloads: &'a [&'static str],
+    ease: u64,
+    /// When the first clients of the run were started.
+    started: Nanos,
+}
+
 /// The client processes, one on each mount.
 struct Clients {
     processes: Vec<Child>,
@@ -247,26 +293,26 @@ struct Clients {
 }
 
 impl Clients {
-    fn start(cluster: &Cluster, plan: &Plan, chosen: &[&Workload]) -> Result<Clients, String> {
+    fn start(cluster: &Cluster, plan: &Plan, phase: &Phase) -> Result<Clients, String> {
         let mounts: Vec<PathBuf> = cluster.nodes.iter().map(|node| node.mount.clone()).collect();
         let mut clients = Clients { processes: Vec::new(), histories: Vec::new() };
-        let started: Nanos = now();
         let clocks = plan.nemesis.needs == Needs::Clocks;
         for own in 0..mounts.len() {
-            let history = plan.directory.join(format!("history{}.jsonl", own + 1));
+            let history = plan.directory.join(format!("history{}{}.jsonl", own + 1, phase.suffix));
             let task = Task {
                 mounts: mounts.clone(),
                 own,
+                first_client: (own as u64 + 1) * 100 + phase.first_client,
                 keelfs: cluster.client_command(own as u64 + 1),
-                workloads: chosen.iter().map(|workload| workload.name.to_owned()).collect(),
+                workloads: phase.workloads.iter().map(|name| (*name).to_owned()).collect(),
                 seed: plan.seed,
                 history: history.clone(),
-                started,
+                started: phase.started,
                 clocks_are_right: clocks.then(|| plan.directory.join(CLOCKS_ARE_RIGHT)),
-                ease: plan.ease,
+                ease: phase.ease,
             };
             let task = serde_json::to_string(&task).map_err(|e| e.to_string())?;
-            let errors = fs::File::create(plan.directory.join(format!("client{}.log", own + 1)));
+            let errors = fs::File::create(plan.directory.join(format!("client{}{}.log", own + 1, phase.suffix)));
             let mut command = Command::new(THIS_PROGRAM);
             command.args(["client", &task]).stdin(Stdio::piped());
             command.stderr(errors.map_err(|e| e.to_string())?);
@@ -352,6 +398,11 @@ fn count(history: &History, healed: Nanos, plan: &Plan, report: &mut Report) {
             report.void.push(format!("only {by_clock} files expired by the wall clock after it was right again"));
         }
     }
+    report_errors(history, plan, report);
+}
+
+/// Report the errors that the fault does not explain, and the violations that the clients have found themselves.
+fn report_errors(history: &History, plan: &Plan, report: &mut Report) {
     let errors = history.ops.iter().filter_map(|op| unwanted(op, plan.nemesis));
     report.violations.extend(errors.take(5));
     report.violations.extend(history.violations.iter().cloned());
