@@ -229,6 +229,7 @@ impl DataDirectory {
                 return Ok(Some(format!("{} is missing", file.display())));
             }
         }
+        self.next_start()?;
         let stored = DataDirectory::read_identity(&self.path)?;
         Ok((stored.instance != self.instance).then(|| format!("{} is that of another node", identity.display())))
     }
@@ -264,18 +265,7 @@ impl DataDirectory {
     pub fn count_start(&self) -> Result<u64, ExitError> {
         self.sync_name();
         let file = self.path.join(INCARNATION);
-        let text = std::fs::read_to_string(&file).map_err(|e| failed("read", &file, &e))?;
-        let last: Option<u64> = text.strip_suffix('\n').and_then(|number| number.parse().ok());
-        let next = last.and_then(|last| last.checked_add(1)).ok_or_else(|| {
-            ExitError::new(
-                Exit::Damaged,
-                format!(
-                    "cannot use {}: {:?} is not a number of starts",
-                    file.display(),
-                    text.chars().take(40).collect::<String>()
-                ),
-            )
-        })?;
+        let next = self.next_start()?;
         let number = format!("{next}\n");
         let written = match replace_synced(&file, number.as_bytes()) {
             // A node must start on a full disk, because files can be deleted only while the cluster runs.
@@ -285,6 +275,22 @@ impl DataDirectory {
         written.map_err(|e| not_written(&file, &e))?;
         self.fill_reserve();
         Ok(next)
+    }
+
+    fn next_start(&self) -> Result<u64, ExitError> {
+        let file = self.path.join(INCARNATION);
+        let text = std::fs::read_to_string(&file).map_err(|e| failed("read", &file, &e))?;
+        let last: Option<u64> = text.strip_suffix('\n').and_then(|number| number.parse().ok());
+        last.and_then(|last| last.checked_add(1)).ok_or_else(|| {
+            ExitError::new(
+                Exit::Damaged,
+                format!(
+                    "cannot use {}: {:?} is not a number of starts",
+                    file.display(),
+                    text.chars().take(40).collect::<String>()
+                ),
+            )
+        })
     }
 
     /// Hold disk space in reserve, for the next start on a full disk.

@@ -1,6 +1,6 @@
 //! Whether the node could go on writing, and start again.
 //!
-//! A running node has its files open, so it works on after they were deleted, or after the disk has run out of inodes.
+//! A running node needs few of its files, so it works on after they were deleted, or after the disk has run out of inodes.
 //! It fails only at its next segment or its next start, and by then the owner may have stopped another node. So the node
 //! looks at its data directory whenever somebody asks for its metrics. It writes nothing for that.
 

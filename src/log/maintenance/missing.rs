@@ -1,68 +1,72 @@
 //! Finds files that somebody has deleted while the log is open.
 //!
-//! For example, an owner needs space, and deletes the large files in a folder called `log`. The log has these files
-//! open, so it still reads and writes them, and nothing fails until the next start.
+//! For example, an owner needs space, and deletes or empties the large files in a folder called `log`. The log has its
+//! active segment open, and seldom reads the others. So it goes on, and nothing may fail until the next start.
 //!
 //! The search only reads, and takes no lock for long. So the log may remove files meanwhile, and these must not count.
+//!
+//! Cost: one `stat` for each segment, so 16,000 for a terabyte.
 
-use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::Arc;
 
 use crate::Log;
 use crate::error::StorageError;
-use crate::segment::segment_name;
+use crate::segment::{Segment, segment_name};
 use crate::snapshots::file::is_snapshot;
 
 impl Log {
     /// What the next start would lack, as a text for people. `None`: all files are in their places.
     #[doc(hidden)]
     pub fn missing_file(&self) -> Result<Option<String>, StorageError> {
-        if let Some(segment) = self.missing_segment()? {
-            return Ok(Some(segment));
+        let segments: Vec<Arc<Segment>> = self.shared.memory.lock().segments.values().cloned().collect();
+        for segment in segments {
+            let loss = self.loss_of(&segment)?;
+            // A segment gets its name before the log uses it, and loses its name only afterwards.
+            let is_in_use = || self.shared.memory.lock().segments.contains_key(&segment.header.sequence);
+            if let Some(loss) = loss.filter(|_| is_in_use()) {
+                return Ok(Some(format!("{} {loss}", segment.path)));
+            }
         }
         // One listing can miss both a new snapshot and the one that it replaces.
         if self.lacks_snapshot()? && self.lacks_snapshot()? {
-            return Ok(Some(format!("{} was deleted", self.shared.disk.path_of("snapshot-*"))));
+            return Ok(Some(format!("{} was deleted or emptied", self.shared.disk.path_of("snapshot-*"))));
         }
-        self.replaced_segment()
+        Ok(None)
     }
 
-    /// A segment gets its name before the log uses it, and loses its name only afterwards.
-    fn missing_segment(&self) -> Result<Option<String>, StorageError> {
-        let mut unlisted: Vec<u32> = self.shared.memory.lock().segments.keys().copied().collect();
-        let names = self.names()?;
-        unlisted.retain(|sequence| !names.contains(&segment_name(*sequence)));
-        let memory = self.shared.memory.lock();
-        let missing = unlisted.into_iter().find(|sequence| memory.segments.contains_key(sequence));
-        Ok(missing.map(|sequence| format!("{} was deleted", self.shared.disk.path_of(&segment_name(sequence)))))
+    fn loss_of(&self, segment: &Segment) -> Result<Option<&'static str>, StorageError> {
+        let sequence = segment.header.sequence;
+        let is_active = {
+            let memory = self.shared.memory.lock();
+            if let Some(loss) = memory.lost_before_seal.get(&sequence) {
+                return Ok(Some(loss));
+            }
+            sequence >= memory.active
+        };
+        // A copy of a sealed segment is as good as the original.
+        let loss = if is_active {
+            segment.loss()
+        } else {
+            segment.loss_by_length(self.shared.disk.cached_length(&segment_name(sequence)))
+        };
+        loss.map_err(|error| segment.io("find", error))
     }
 
     fn lacks_snapshot(&self) -> Result<bool, StorageError> {
-        let is_needed = self.state().last_purged.is_some();
-        Ok(is_needed && !self.names()?.iter().any(|name| is_snapshot(name)))
-    }
-
-    /// Looks only at the active segment: a terabyte has 16,000 others, and the scrub reads them.
-    fn replaced_segment(&self) -> Result<Option<String>, StorageError> {
-        let active = {
-            let memory = self.shared.memory.lock();
-            memory.segments.get(&memory.active).cloned()
-        };
-        let Some(active) = active else { return Ok(None) };
-        let has_name = active.file.has_name(&segment_name(active.header.sequence));
-        let length = active.file.length();
-        if self.shared.memory.lock().active != active.header.sequence {
-            return Ok(None);
+        if self.state().last_purged.is_none() {
+            return Ok(false);
         }
-        if !has_name.map_err(|error| active.io("find", error))? {
-            return Ok(Some(format!("{} was replaced by another file", active.path)));
-        }
-        let is_truncated = length.map_err(|error| active.io("find", error))? < active.header.bytes;
-        Ok(is_truncated.then(|| format!("{} was truncated", active.path)))
-    }
-
-    fn names(&self) -> Result<BTreeSet<String>, StorageError> {
         let disk = &self.shared.disk;
         let names = disk.list().map_err(|error| disk.io_error("list", "", error))?;
-        Ok(names.into_iter().collect())
+        for name in names.iter().filter(|name| is_snapshot(name)) {
+            match disk.cached_length(name) {
+                Ok(0) => {}
+                Ok(_) => return Ok(false),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(disk.io_error("find", name, error)),
+            }
+        }
+        Ok(true)
     }
 }

@@ -98,6 +98,8 @@ pub struct Memory {
     /// Imported bodies that are still queued, with their serials.
     pub imports: BTreeMap<u64, (u64, Bytes)>,
     pub segments: BTreeMap<u32, Arc<Segment>>,
+    /// What had happened to the files of these segments when they were sealed. Their names lead to no complete copy.
+    pub lost_before_seal: BTreeMap<u32, &'static str>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
     /// The segment in which the current batch began. The index learns the positions of its records when all of them are
@@ -134,6 +136,7 @@ impl Memory {
             cache: Cache::new(options.cache_bytes),
             imports: BTreeMap::new(),
             segments,
+            lost_before_seal: BTreeMap::new(),
             active,
             batch_segment: active,
             active_free_bytes: 0,

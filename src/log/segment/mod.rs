@@ -6,6 +6,7 @@ pub mod seal;
 pub mod staged;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -124,6 +125,25 @@ impl Segment {
     /// It is sealed, and needs a descriptor only while it is read.
     pub fn release(&self) {
         self.file.release(&segment_name(self.header.sequence));
+    }
+
+    /// What somebody else has done to the open file, such as "was deleted". `None`: it is in its place.
+    pub fn loss(&self) -> io::Result<Option<&'static str>> {
+        match self.file.has_name(&segment_name(self.header.sequence)) {
+            Ok(true) => self.loss_by_length(self.file.length()),
+            Ok(false) => Ok(Some("was replaced by another file")),
+            Err(error) => self.loss_by_length(Err(error)),
+        }
+    }
+
+    /// The same, as far as the length of the file with this segment's name shows it.
+    pub fn loss_by_length(&self, length: io::Result<u64>) -> io::Result<Option<&'static str>> {
+        match length {
+            Ok(bytes) if bytes < self.header.bytes => Ok(Some("was truncated")),
+            Ok(_) => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some("was deleted")),
+            Err(error) => Err(error),
+        }
     }
 
     pub fn damaged(&self, offset: u64, index: Option<u64>, what: impl Into<String>) -> StorageError {

@@ -191,8 +191,16 @@ fn files_that_are_deleted_replaced_or_truncated_are_found() {
     for file in [&segments[0], active, &snapshot] {
         assert_eq!(missing(), "");
         std::fs::rename(file, &away).unwrap();
-        assert!(missing().ends_with("was deleted"), "{file:?}: {}", missing());
+        assert!(missing().contains("was deleted"), "{file:?}: {}", missing());
         std::fs::rename(&away, file).unwrap();
+    }
+
+    for file in [&segments[0], &snapshot] {
+        std::fs::copy(file, &away).unwrap();
+        std::fs::write(file, "").unwrap();
+        assert_ne!(missing(), "", "{file:?}");
+        std::fs::rename(&away, file).unwrap();
+        assert_eq!(missing(), "", "a copy of {file:?} will do");
     }
 
     std::fs::rename(active, &away).unwrap();
@@ -201,4 +209,18 @@ fn files_that_are_deleted_replaced_or_truncated_are_found() {
     std::fs::rename(&away, active).unwrap();
     std::fs::write(active, "").unwrap();
     assert!(missing().ends_with("was truncated"), "{}", missing());
+}
+
+/// An owner moves the files to another disk and back, while the log goes on.
+#[test]
+fn a_replaced_segment_stays_readable_and_missing_after_its_seal() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(directory.path());
+    let active = files_with_suffix(directory.path(), ".seg").remove(0);
+    let away = directory.path().join("away");
+    std::fs::copy(&active, &away).unwrap();
+    std::fs::rename(&away, &active).unwrap();
+    fill(&log, 0..12);
+    assert!(log.missing_file().unwrap().is_some_and(|what| what.ends_with("was replaced by another file")));
+    assert_eq!(log.entries(0, 1, usize::MAX, true).unwrap(), [entry(1, 0, 100, 300_000)]);
 }

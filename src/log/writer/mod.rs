@@ -280,12 +280,19 @@ impl Writer {
         let position = self.position(&rows, &Bytes::new());
         self.stage(Kind::Seal, NO_ID, position, &rows, &Bytes::new());
         self.flush()?;
+        // Before the trailer gives a truncated file its length back.
+        let loss = self.segment.loss().unwrap_or_default();
         let trailer = self.segment.header.trailer(seal);
         let at = self.segment.header.bytes - HEADER_BYTES as u64;
         let written = self.segment.file.write_at(at, &mut [IoSlice::new(&trailer)]);
         written.map_err(|e| self.segment.io("write", e))?;
         self.sync()?;
-        self.segment.release();
+        if let Some(loss) = loss {
+            // The descriptor stays open, because it may be the only way to the data.
+            self.shared.memory.lock().lost_before_seal.insert(self.segment.header.sequence, loss);
+        } else {
+            self.segment.release();
+        }
         let (spare, creating) = self.shared.take_spare();
         let was_spare = u64::from(spare.is_some());
         let sequence = self.segment.header.sequence + 1;
