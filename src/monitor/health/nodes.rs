@@ -36,9 +36,9 @@ fn is_trial(report: &NodeReport) -> bool {
 
 fn of_storage(report: &NodeReport) -> Option<Problem> {
     if let Some(missing) = &report.data_missing {
-        let what = format!("it could not start again, because {missing}");
-        let advice = "stop no node. If the files were moved, move them back. Otherwise make a backup while this node \
-                      runs, and then replace the node (docs/disks.md)";
+        let what = format!("it may not start again, because {missing}");
+        let advice = "stop no node, and follow \"Deleted files of a node\" in docs/disks.md. Often it is enough to move \
+                      the file back, or to run `keelfs check --repair`";
         return Some(Problem::warning("data-missing", what, advice));
     }
     let what = format!("it cannot use its disk: {}", report.disk_unusable.as_ref()?);

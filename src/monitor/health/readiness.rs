@@ -26,7 +26,7 @@ impl Readiness {
                 None => "does not respond: start it, or if it is lost, replace it",
                 Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
                 Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",
-                Some(report) if report.data_missing.is_some() => "could not start again: see `keelfs status`",
+                Some(report) if report.data_missing.is_some() => "may not start again: see `keelfs status`",
                 Some(report) if report.disk_unusable.is_some() => "cannot use its disk: see `keelfs status`",
                 Some(report) if report.storage_full == Some(true) => "is full: free space on its disk",
                 Some(report) if report.is_behind() => "is behind the leader: let it catch up",

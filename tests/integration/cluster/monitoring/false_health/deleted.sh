@@ -6,7 +6,7 @@ keelfs status --wait
 
 for file in "$data"{,/log,/identity.toml,/incarnation} "$data"/log/*.seg; do
     mv "$file" away
-    refused "node 3: it could not start again, because $file " keelfs status --check
+    refused "node 3: it may not start again, because $file " keelfs status --check
     has_said 'the next failure of a node stops the cluster'
     no_match 'delete files' said
     mv away "$file"
@@ -15,8 +15,8 @@ done
 
 rm "$data"/log/*.seg
 exits_with 5 keelfs status --wait 0
-refused 'node 3: it could not start again' keelfs doctor
+refused 'node 3: it may not start again' keelfs doctor
 refused 'with missing files: node 3' keelfs check
 refused 'with missing files: node 3' keelfs check --repair
-refused 'node 3 could not start again' keelfs member remove 2
+refused 'node 3 may not start again' keelfs member remove 2
 keelfs member remove 3
