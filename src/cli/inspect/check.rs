@@ -273,11 +273,12 @@ fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     } else if data_nodes.clone().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
         "Another node is intact, so repeat this command. If the damage stays, free space on the damaged node's disk, or \
          replace the damaged node (docs/membership.md)"
-    } else if data_nodes.clone().any(|node| node.error.is_some() && !node.is_down) {
-        "A node that has not read its data may have an intact copy: repeat this command"
-    } else if data_nodes.any(|node| node.is_down) {
+    } else if data_nodes.clone().any(|node| node.is_down) {
         "A node that is down may have an intact copy: start it, and repeat this command. If that node is lost, take the \
          files that are damaged on all other data nodes: restore them from a backup, or delete them, and repeat this command"
+    } else if data_nodes.any(|node| node.error.is_some()) {
+        "A node that has not read its data may have an intact copy: repeat this command. If that node is new, it may be \
+         waiting for this very data: remove it with `keelfs member remove`, and repeat this command"
     } else {
         "No node has sent an intact copy. Take the files that are damaged on all data nodes: restore them from a backup, \
          or delete them, and repeat this command. If other damage stays, see `keelfs status`"
