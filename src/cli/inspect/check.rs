@@ -44,7 +44,7 @@ struct NodeResult {
     broken: Option<String>,
     /// The result of the scrub, if one was requested, or if the node knows of damage that is not repaired.
     scrub: Option<ScrubStatus>,
-    /// The file that the node would lack at its next start. A scrub does not notice that, because the file is open.
+    /// The file that the node would lack at its next start. A scrub misses that while the file is open.
     data_missing: Option<String>,
     #[serde(skip)]
     is_down: bool,
