@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 /// A node that has run for so long has recovered.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 const LOCK: &str = "lock";
-/// The process id has the bytes before.
+/// Where the mark begins in the file `lock`. The bytes before it are for the process id.
 const MARK_OFFSET: usize = 20;
 const MARK_BYTES: usize = 44;
 
@@ -27,7 +27,7 @@ pub(super) struct Crashes {
 }
 
 impl Crashes {
-    /// The caller must hold the lock of the directory.
+    /// Read the mark of the last start, and leave that of this start. The caller must hold the lock of the directory.
     pub fn mark_start(data: &Path) -> Crashes {
         let now_seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let content = std::fs::read_to_string(data.join(LOCK)).unwrap_or_default();
@@ -36,6 +36,7 @@ impl Crashes {
         Crashes { count, started: Instant::now() }
     }
 
+    /// The number of crashes in a row; 0 once the node has recovered.
     pub fn recent(self) -> u64 {
         if self.started.elapsed() < RECOVERY_TIME { self.count } else { 0 }
     }
@@ -45,10 +46,12 @@ pub(super) fn mark_stop(data: &Path) {
     write_mark(data, "");
 }
 
-/// A mark has the number of crashes before its start, and the time of that start.
+/// The number of crashes in a row for a start that finds this mark. A mark has the number of crashes before the start
+/// that wrote it, and the time of that start.
 fn count_after(mark: &str, now_seconds: u64) -> u64 {
     let Some((count, started)) = mark.trim().split_once(' ') else { return 0 };
-    let (Ok(count), Ok(started)) = (count.parse::<u64>(), started.parse()) else { return 0 };
+    let Ok(count) = count.parse::<u64>() else { return 0 };
+    let Ok(started) = started.parse() else { return 0 };
     let had_recovered = now_seconds.abs_diff(started) >= RECOVERY_TIME.as_secs();
     if had_recovered { 1 } else { count.saturating_add(1) }
 }

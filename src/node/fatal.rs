@@ -68,11 +68,14 @@ impl Fatal {
     /// Record the reason, if it is the first. While a removed node stops, a storage failure replaces the removal.
     pub(super) fn report(&self, error: ExitError) {
         self.reason.send_if_modified(|reason| {
-            let first = reason.as_ref().is_none_or(|known| known.exit == Exit::Done && is_of_storage(&error));
-            if first {
+            let counts = match reason {
+                None => true,
+                Some(known) => known.exit == Exit::Done && is_of_storage(&error),
+            };
+            if counts {
                 *reason = Some(error);
             }
-            first
+            counts
         });
     }
 
@@ -86,10 +89,12 @@ impl Fatal {
         self.reason_that(is_of_storage).await
     }
 
+    /// Wait until there is a reason that counts.
     async fn reason_that(&self, counts: impl Fn(&ExitError) -> bool) -> ExitError {
-        let mut reason = self.reason.subscribe();
-        let reason = reason.wait_for(|reason| reason.as_ref().is_some_and(&counts)).await.map(|reason| reason.clone());
-        match reason {
+        let mut changes = self.reason.subscribe();
+        let has_reason = |reason: &Option<ExitError>| reason.as_ref().is_some_and(&counts);
+        let found = changes.wait_for(has_reason).await.map(|reason| reason.clone());
+        match found {
             Ok(Some(error)) => error,
             _ => std::future::pending().await,
         }

@@ -43,16 +43,14 @@ pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
 
 /// Write, and release the reserve if the disk is full.
 fn with_reserve(data: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-    let mut tries = 1..TRIES;
-    loop {
+    for _ in 1..TRIES {
         match write() {
-            Err(e) if is_full(&e) && tries.next().is_some() => {
-                // This fails while the reserve is being filled again; the next try may find it.
-                let _ = release_reserve(data);
-            }
+            // The release fails while the reserve is being filled again; the next try may find the reserve.
+            Err(e) if is_full(&e) => _ = release_reserve(data),
             done => return done,
         }
     }
+    write()
 }
 
 /// Fails if this data directory is fenced.

@@ -6,7 +6,7 @@
 //! incarnation     number of the last start; incremented and synced before a start does anything that others can see
 //! lock            the process that uses the directory, and its recent crashes; only a hint
 //! reserve         1 MiB, released so that a node can start on a full disk
-//! ledger          which keys were invited, used and revoked
+//! ledger          which certificates were issued by invitation, used and revoked
 //! witness         empty; only a witness has it
 //! old-TIME/       the files of a node that this one has replaced, until the administrator deletes them
 //! log/            the log; created by `init`, so that a missing one means lost data and not a new node
@@ -14,7 +14,7 @@
 //!
 //! Only `init` creates an identity, never a start: otherwise a node whose disk was replaced by an empty one would vote
 //! without knowing its earlier votes. The cluster records each node's instance and last start, so the other nodes
-//! reject a directory that was created again or is an old copy (`fs::nodes`).
+//! reject a directory that was created again or is an old copy (`fs/commands/members.rs`).
 //!
 //! Cost: after the loss of a disk the node needs a new id (`member replace`); it cannot be repaired in place.
 
@@ -38,7 +38,7 @@ const FORMAT: u32 = 2;
 const NODE_MAX: NodeId = u32::MAX as NodeId;
 const IDENTITY: &str = "identity.toml";
 const INCARNATION: &str = "incarnation";
-/// How the directory with the files of a replaced node begins.
+/// The beginning of the name of a directory with the files of a replaced node.
 const OLD_PREFIX: &str = "old-";
 /// XFS creates a file only if it could reserve space for the worst case (`XFS_CREATE_SPACE_RES`), about 200 KiB.
 const RESERVE_BYTES: u64 = 1 << 20;
@@ -83,6 +83,7 @@ struct Stored {
     instance: Uuid,
     bootstrapped: bool,
     removed: bool,
+    /// Singular, because each element is a table `[[member]]`.
     member: Vec<StoredMember>,
 }
 
@@ -93,7 +94,7 @@ struct StoredMember {
     address: NodeAddress,
 }
 
-/// Read first, because a later format may have other fields.
+/// Only the format of `identity.toml`. It is read first, because a later format may have other fields.
 #[derive(Deserialize)]
 struct StoredFormat {
     format: u32,
@@ -117,8 +118,8 @@ impl DataDirectory {
         }
         // Only one node writes the first membership: two nodes could found two clusters with the same id.
         let bootstrapped = joins || members.keys().next() != Some(&node);
-        let (instance, removed) = (Uuid::new_v4(), false);
-        let directory = DataDirectory { path, cluster, node, instance, members, bootstrapped, removed };
+        let instance = Uuid::new_v4();
+        let directory = DataDirectory { path, cluster, node, instance, members, bootstrapped, removed: false };
         make_private(&directory.log())?;
         write_synced(&directory.path.join(INCARNATION), b"0\n")?;
         directory.write_identity()?;
@@ -127,31 +128,40 @@ impl DataDirectory {
 
     /// Fails if the directory contains anything: a new node cannot start from it.
     pub fn check_unused(path: &Path) -> Result<(), ExitError> {
-        let path_shown = path.display();
-        match own_names(path).map(|names| !names.is_empty()) {
-            Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-            Err(e) => Err(failed("read", path, &e)),
-            Ok(false) => Ok(()),
-            Ok(true) if DataDirectory::exists(path) => {
-                let DataDirectory { cluster, node, .. } = DataDirectory::open(path)?;
-                Err(ExitError::failed(format!(
-                    "cannot initialise {path_shown}: it holds node {node} of cluster {cluster}; start that node, or name \
-                     another directory"
-                )))
-            }
-            Ok(true) => Err(ExitError::failed(format!(
-                "cannot initialise {path_shown}: it is not empty; name an empty or a new directory"
-            ))),
+        let names = match own_names(path) {
+            Ok(names) => names,
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(e) => return Err(failed("read", path, &e)),
+        };
+        if names.is_empty() {
+            return Ok(());
         }
+
+        let path_shown = path.display();
+        if DataDirectory::exists(path) {
+            let DataDirectory { cluster, node, .. } = DataDirectory::open(path)?;
+            return Err(ExitError::failed(format!(
+                "cannot initialise {path_shown}: it holds node {node} of cluster {cluster}; start that node, or name \
+                 another directory"
+            )));
+        }
+        Err(ExitError::failed(format!(
+            "cannot initialise {path_shown}: it is not empty; name an empty or a new directory"
+        )))
     }
 
-    /// Remove what an `init` without an end has left. Fails if the directory contains anything else.
+    /// Remove what an interrupted `init` has left. Fails if the directory contains anything else.
     pub(crate) fn undo_interrupted_init(path: &Path) -> Result<(), ExitError> {
-        let [identity, incarnation] = [IDENTITY, INCARNATION].map(|name| path.join(name));
+        let identity = path.join(IDENTITY);
+        let incarnation = path.join(INCARNATION);
         let has_started = std::fs::read(&incarnation).is_ok_and(|number| number != b"0\n");
-        if !has_started && !identity.exists() && std::fs::remove_dir(path.join("log")).is_ok() {
-            for file in [identity.with_extension("new"), incarnation.with_extension("new"), incarnation] {
-                let _ = std::fs::remove_file(file);
+        if !has_started && !identity.exists() {
+            // Only an empty directory can be removed, so a log with entries stays, and so do the files beside it.
+            let was_log_empty = std::fs::remove_dir(path.join("log")).is_ok();
+            if was_log_empty {
+                for file in [identity.with_extension("new"), incarnation.with_extension("new"), incarnation] {
+                    let _ = std::fs::remove_file(file);
+                }
             }
         }
         DataDirectory::check_unused(path)
@@ -187,7 +197,8 @@ impl DataDirectory {
     /// Read the identity of an initialised directory.
     pub fn open(path: &Path) -> Result<DataDirectory, ExitError> {
         let directory = DataDirectory::read_identity(path)?;
-        let (node, log) = (directory.node, directory.log());
+        let node = directory.node;
+        let log = directory.log();
         if !log.is_dir() {
             let why = format!("{} is missing: node {node} has lost its log and must not vote", log.display());
             return Err(ExitError::new(Exit::Damaged, why));
@@ -195,7 +206,7 @@ impl DataDirectory {
         Ok(directory)
     }
 
-    /// The same, whatever else the directory lacks.
+    /// Read the identity, also if the directory lacks its log.
     pub(crate) fn read_identity(path: &Path) -> Result<DataDirectory, ExitError> {
         let file = path.join(IDENTITY);
         let text = match std::fs::read_to_string(&file) {
@@ -203,18 +214,15 @@ impl DataDirectory {
             Err(e) if e.kind() == ErrorKind::NotFound => return Err(uninitialised(path)),
             Err(e) => return Err(failed("read", &file, &e)),
         };
-        let unusable = |why: String| {
-            let file = file.display();
-            ExitError::new(Exit::Damaged, format!("cannot use {file}: {why}; if the file was edited, undo that"))
-        };
-        let StoredFormat { format } = toml::from_str(&text).map_err(|e| unusable(plain(&e)))?;
+        let unusable = |error: toml::de::Error| not_usable(&file, &error);
+        let StoredFormat { format } = toml::from_str(&text).map_err(unusable)?;
         if format != FORMAT {
             return Err(ExitError::setup(format!(
                 "cannot start from {}: its format is {format}, this build reads {FORMAT}; start it with the build that wrote it",
                 path.display()
             )));
         }
-        let stored: Stored = toml::from_str(&text).map_err(|e| unusable(plain(&e)))?;
+        let stored: Stored = toml::from_str(&text).map_err(unusable)?;
         let members = stored.member.into_iter().map(|member| (member.node, member.address)).collect();
         check_members(stored.node, &members)?;
         let Stored { cluster, node, instance, bootstrapped, removed, .. } = stored;
@@ -229,6 +237,7 @@ impl DataDirectory {
                 return Ok(Some(format!("{} is missing", file.display())));
             }
         }
+        // A file `incarnation` without a number would refuse the next start too.
         self.next_start()?;
         let stored = DataDirectory::read_identity(&self.path)?;
         Ok((stored.instance != self.instance).then(|| format!("{} is that of another node", identity.display())))
@@ -267,29 +276,28 @@ impl DataDirectory {
         let file = self.path.join(INCARNATION);
         let next = self.next_start()?;
         let number = format!("{next}\n");
-        let written = match replace_synced(&file, number.as_bytes()) {
+        let mut written = replace_synced(&file, number.as_bytes());
+        if written.as_ref().is_err_and(is_full) {
             // A node must start on a full disk, because files can be deleted only while the cluster runs.
-            Err(e) if is_full(&e) && release_reserve(&self.path).is_ok() => replace_synced(&file, number.as_bytes()),
-            other => other,
-        };
+            let is_released = release_reserve(&self.path).is_ok();
+            if is_released {
+                written = replace_synced(&file, number.as_bytes());
+            }
+        }
         written.map_err(|e| not_written(&file, &e))?;
         self.fill_reserve();
         Ok(next)
     }
 
+    /// The number that the next start will have.
     fn next_start(&self) -> Result<u64, ExitError> {
         let file = self.path.join(INCARNATION);
         let text = std::fs::read_to_string(&file).map_err(|e| failed("read", &file, &e))?;
         let last: Option<u64> = text.strip_suffix('\n').and_then(|number| number.parse().ok());
         last.and_then(|last| last.checked_add(1)).ok_or_else(|| {
-            ExitError::new(
-                Exit::Damaged,
-                format!(
-                    "cannot use {}: {:?} is not a number of starts",
-                    file.display(),
-                    text.chars().take(40).collect::<String>()
-                ),
-            )
+            let excerpt: String = text.chars().take(40).collect();
+            let message = format!("cannot use {}: {excerpt:?} is not a number of starts", file.display());
+            ExitError::new(Exit::Damaged, message)
         })
     }
 
@@ -337,8 +345,11 @@ impl DataDirectory {
     /// founding members may know each other by different addresses. An invalid membership, or one without this node, is
     /// ignored.
     pub fn record_members(&mut self, mut members: BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
-        let (Some(at), Some(own)) = (self.address().cloned(), members.get_mut(&self.node)) else { return Ok(()) };
-        *own = at;
+        let Some(own_address) = self.address().cloned() else { return Ok(()) };
+        if !members.contains_key(&self.node) {
+            return Ok(());
+        }
+        members.insert(self.node, own_address);
         if !self.bootstrapped || members == self.members || check_members(self.node, &members).is_err() {
             return Ok(());
         }
@@ -375,12 +386,13 @@ impl DataDirectory {
         self.begin_cluster(Uuid::new_v4())
     }
 
-    /// The same for a cluster that [replaces](lineage) this one after its log entry `last`. If the node has not run
-    /// since it began such a cluster, it stays in that one.
+    /// Take this node into a new cluster that [replaces](lineage) its present cluster after the log entry `last`. If
+    /// the node has not run since it began such a cluster, it stays in that cluster.
     pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
-        let is_repeated = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1)
-            && self.members.len() == 1;
-        self.begin_cluster(if is_repeated { self.cluster } else { lineage::successor(self.cluster, last) })?;
+        let has_just_recovered = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1);
+        let is_repeated = has_just_recovered && self.members.len() == 1;
+        let cluster = if is_repeated { self.cluster } else { lineage::successor(self.cluster, last) };
+        self.begin_cluster(cluster)?;
         superseded::remove(&self.path).map_err(|e| not_written(&self.path, &e))
     }
 
@@ -392,10 +404,10 @@ impl DataDirectory {
     }
 
     fn write_identity(&self) -> Result<(), ExitError> {
-        let member = self.members.iter().map(|(node, address)| StoredMember { node: *node, address: address.clone() });
         let DataDirectory { cluster, node, instance, bootstrapped, removed, .. } = *self;
-        let member = member.collect();
-        let stored = Stored { format: FORMAT, cluster, node, instance, bootstrapped, removed, member };
+        let members = self.members.iter().map(|(node, address)| StoredMember { node: *node, address: address.clone() });
+        let stored =
+            Stored { format: FORMAT, cluster, node, instance, bootstrapped, removed, member: members.collect() };
         let file = self.path.join(IDENTITY);
         let text = toml::to_string(&stored).map_err(|e| failed("write", &file, &e))?;
         write_synced(&file, text.as_bytes())
@@ -448,7 +460,8 @@ fn own_names(path: &Path) -> std::io::Result<Vec<OsString>> {
     for entry in std::fs::read_dir(path)? {
         let name = entry?.file_name();
         let time = name.to_str().and_then(|name| name.strip_prefix(OLD_PREFIX));
-        if name != "lost+found" && time.is_none_or(|time| time.parse::<u64>().is_err()) {
+        let is_set_aside = time.is_some_and(|time| time.parse::<u64>().is_ok());
+        if name != "lost+found" && !is_set_aside {
             names.push(name);
         }
     }
@@ -487,9 +500,10 @@ fn failed(what: &str, path: &Path, why: &dyn std::fmt::Display) -> ExitError {
     ExitError::failed(format!("cannot {what} {}: {why}", path.display()))
 }
 
-/// The message without toml's excerpt of the source.
-fn plain(error: &toml::de::Error) -> String {
-    error.message().to_string()
+/// The error for an identity that cannot be parsed, without toml's excerpt of the source.
+fn not_usable(file: &Path, error: &toml::de::Error) -> ExitError {
+    let message = format!("cannot use {}: {}; if the file was edited, undo that", file.display(), error.message());
+    ExitError::new(Exit::Damaged, message)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Logs the losses of mounts that write behind. The log of such a mount may be gone with its machine.
+//! Writes to the node's log when a mount with write-behind has lost changes. The mount's own log may be gone with its
+//! machine.
 
 use crate::fs::Loss;
 use crate::monitor::health::LossReport;

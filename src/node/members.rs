@@ -1,5 +1,9 @@
 //! A node's part in the membership. Each node registers its start and ends when it is rejected. The leader also
 //! completes membership changes, and records how far the logs of the nodes reach.
+//!
+//! The starts and the ends of the logs are recorded so that the cluster recognises a stale data directory. For example,
+//! the cluster has recorded that node 2 holds entry 900. If node 2 then starts from an old copy that ends at entry 500,
+//! it has forgotten entries that it acknowledged, and the other members reject it.
 
 use super::exit::{Exit, ExitError};
 use super::fatal::Fatal;
@@ -35,14 +39,16 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Register this start with the cluster, and check regularly whether this process may continue, until `stop`.
 pub async fn register_start(server: Server, replica: Replica, stop: CancellationToken) {
-    let (node, start) = (replica.id(), replica.start_noted());
+    let node = replica.id();
+    let start = replica.start_noted();
     loop {
         replica.examine_itself();
         if replica.state().node_start(node) != Some(&start) {
             let command = Command::Node(NodeCommand::Start { node, start });
             stop.run_until_cancelled(server.propose_own(command, Instant::now() + PROPOSE_TIMEOUT)).await;
         }
-        if stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_none() {
+        let is_stopped = stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_none();
+        if is_stopped {
             return;
         }
     }
@@ -65,23 +71,20 @@ pub(super) async fn keep_identity(
 }
 
 async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) -> Infallible {
-    let mut seen = BTreeMap::new();
+    let mut last_members = BTreeMap::new();
     loop {
         let members = replica.places();
-        if members != seen {
-            let own = |members: &BTreeMap<NodeId, NodeAddress>| members.get(&directory.node).cloned();
-            let moved = own(&members).filter(|now| own(&seen).is_some_and(|before| before != *now));
-            seen.clone_from(&members);
-            let recorded = moved.map_or(Ok(()), |node_address| compute(|| directory.record_move(node_address)));
-            if let Err(e) = recorded.and_then(|()| compute(|| directory.record_members(members))) {
+        if members != last_members {
+            if let Err(e) = record_membership(directory, &last_members, members.clone()) {
                 tracing::warn!("cannot record the membership, which is needed only if the log is damaged: {e}");
             }
+            last_members = members;
         }
-        if replica.is_witness()
-            && !witness::is_marked(&directory.path)
-            && let Err(e) = compute(|| witness::mark(&directory.path))
-        {
-            tracing::debug!("cannot mark the data directory as that of a witness yet: {e}");
+        if replica.is_witness() && !witness::is_marked(&directory.path) {
+            let marked = compute(|| witness::mark(&directory.path));
+            if let Err(e) = marked {
+                tracing::debug!("cannot mark the data directory as that of a witness yet: {e}");
+            }
         }
         if !directory.has_reserve() {
             compute(|| directory.fill_reserve());
@@ -90,6 +93,22 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
     }
 }
 
+/// Record the members, and this node's own address if it has changed since `last_members`.
+fn record_membership(
+    directory: &mut DataDirectory,
+    last_members: &BTreeMap<NodeId, NodeAddress>,
+    members: BTreeMap<NodeId, NodeAddress>,
+) -> Result<(), ExitError> {
+    if let Some(last_address) = last_members.get(&directory.node)
+        && let Some(address) = members.get(&directory.node)
+        && address != last_address
+    {
+        compute(|| directory.record_move(address.clone()))?;
+    }
+    compute(|| directory.record_members(members))
+}
+
+/// End the node. If it was removed, or its cluster was replaced, also record that in the data directory.
 fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &Fatal) {
     if rejection.is_superseded() {
         return fatal.report(superseded::mark(&directory.path, &rejection.why));
@@ -100,7 +119,8 @@ fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &
     if let Err(e) = directory.mark_removed() {
         tracing::error!("{e}");
     }
-    let (node, cluster, path) = (directory.node, directory.cluster, directory.path.display());
+    let DataDirectory { node, cluster, .. } = directory;
+    let path = directory.path.display();
     fatal.report(ExitError::new(
         Exit::Done,
         format!("node {node} has been removed from cluster {cluster}; its data directory {path} can be deleted"),
@@ -114,8 +134,9 @@ pub async fn maintain_membership(replica: Replica, own: Identity, stop: Cancella
 
 /// While this node leads, complete membership changes, raise the format of the state and record the ends of the logs.
 async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
-    let mut last = LastRecord { at: Instant::now(), applied: LogIndex(0) };
+    let mut log_ends = LogEndRecorder { last_attempt: Instant::now(), own_entry: LogIndex(0) };
     while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
+        // Only the leader has a cluster time.
         if replica.cluster_time().is_none() {
             continue;
         }
@@ -127,33 +148,33 @@ async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
         if let Some(Err(e)) = stop.run_until_cancelled(replica.raise_format()).await {
             tracing::debug!("the format of the state stays as it is: {e}");
         }
-        stop.run_until_cancelled(last.renew(replica, own)).await;
+        stop.run_until_cancelled(log_ends.record_if_due(replica, own)).await;
     }
 }
 
-/// The last time that the ends of the logs were recorded.
-struct LastRecord {
-    at: Instant,
-    /// The index of that record, if no other entry came between.
-    applied: LogIndex,
+/// Lets the leader record, in the state, how far the log of each node reaches.
+struct LogEndRecorder {
+    last_attempt: Instant,
+    /// The index of the last entry that this recorder has proposed, unless another entry came first.
+    own_entry: LogIndex,
 }
 
-impl LastRecord {
-    async fn renew(&mut self, replica: &Replica, own: &Identity) {
-        let before = replica.state().applied();
+impl LogEndRecorder {
+    async fn record_if_due(&mut self, replica: &Replica, own: &Identity) {
         // In an idle cluster the last entry is such a record: do not add another.
-        if self.at.elapsed() < RECORD_INTERVAL || before == self.applied {
+        let is_idle = replica.state().applied() == self.own_entry;
+        if self.last_attempt.elapsed() < RECORD_INTERVAL || is_idle {
             return;
         }
-        self.at = Instant::now();
+        self.last_attempt = Instant::now();
         let holds = holds_of_all(replica, own).await;
         if holds.is_empty() {
             return;
         }
-        let before = replica.state().applied();
+        let applied = replica.state().applied();
         let proposed = replica.propose(Request::sessionless(Command::Node(NodeCommand::Holds(holds))), Bytes::new());
         if let Ok(Ok(_)) = timeout(RECORD_TIMEOUT, proposed).await {
-            self.applied = LogIndex(before.0.saturating_add(1));
+            self.own_entry = LogIndex(applied.0.saturating_add(1));
         }
     }
 }
@@ -161,11 +182,10 @@ impl LastRecord {
 /// How far the log of each node that responds reaches, where that is further than recorded.
 async fn holds_of_all(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> {
     let own = NodeHolds { node: replica.id(), run: replica.start_noted().run, upto: replica.holds() };
-    let others = ask_peers(identity, &replica.members()).await;
-    let others =
-        others.into_iter().map(|peer| NodeHolds { node: peer.node, run: peer.run, upto: LogIndex(peer.holds) });
-    let root = replica.state();
-    others.chain([own]).filter(|holds| holds.upto > root.node_holds(holds.node)).collect()
+    let peers = ask_peers(identity, &replica.members()).await;
+    let others = peers.into_iter().map(|peer| NodeHolds { node: peer.node, run: peer.run, upto: LogIndex(peer.holds) });
+    let state = replica.state();
+    others.chain([own]).filter(|holds| holds.upto > state.node_holds(holds.node)).collect()
 }
 
 /// The status of each other member that responds in time.

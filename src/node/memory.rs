@@ -33,9 +33,14 @@ static NEEDED: AtomicU64 = AtomicU64::new(0);
 pub struct Allocator;
 
 impl Allocator {
+    /// Returns `memory`. If the allocation has failed, the first such call also says why on standard error.
     fn checked(memory: *mut u8, bytes: usize) -> *mut u8 {
         static EXPLAINED: AtomicBool = AtomicBool::new(false);
-        if memory.is_null() && !EXPLAINED.swap(true, Relaxed) {
+        if !memory.is_null() {
+            return memory;
+        }
+        let is_explained = EXPLAINED.swap(true, Relaxed);
+        if !is_explained {
             // This must not allocate.
             let mut line = [0; 600];
             let mut rest = &mut line[..];
@@ -113,7 +118,11 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
         let tightest = limits().into_iter().max_by_key(|limit| limit.used * 100 / limit.bytes.max(1));
         let was_close = is_close;
         is_close = tightest.as_ref().is_some_and(|limit| limit.is_close(was_close));
-        if let (false, true, Some(limit)) = (was_close, is_close, tightest) {
+        // Only the approach is logged, and not each check after it.
+        if let Some(limit) = tightest
+            && is_close
+            && !was_close
+        {
             tracing::warn!(
                 "memory is running short: {} of {} are in use ({}). This node needs about {}, and {FILE_BYTES} bytes more \
                  for each new file: raise the limit before the node fails",
@@ -129,31 +138,37 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
 /// A limit on the memory of this process.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Limit {
+    /// Which limit this is, in words for the operator.
     what: &'static str,
     pub used: u64,
     pub bytes: u64,
 }
 
 impl Limit {
-    /// Close from 90 % on, until use falls below 80 %.
+    /// Whether the use is close to the limit: from 90 % on, until it falls below 80 %.
     pub fn is_close(&self, was_close: bool) -> bool {
-        self.used * 10 >= self.bytes * if was_close { 8 } else { 9 }
+        let tenths = if was_close { 8 } else { 9 };
+        self.used * 10 >= self.bytes * tenths
     }
 }
 
 fn limits() -> Vec<Limit> {
     let status = read_to_string("/proc/self/status").unwrap_or_default();
-    let address_space = getrlimit(Resource::As)
-        .current
-        .and_then(|bytes| Some(Limit { what: "address space, `ulimit -v`", used: kib(&status, "VmSize:")?, bytes }));
-    address_space.into_iter().chain(group(&status)).chain(machine()).collect()
+    [address_space(&status), group(&status), machine()].into_iter().flatten().collect()
+}
+
+/// The limit of the address space. `status` is the text of `/proc/self/status`.
+fn address_space(status: &str) -> Option<Limit> {
+    let bytes = getrlimit(Resource::As).current?;
+    Some(Limit { what: "address space, `ulimit -v`", used: kib(status, "VmSize:")?, bytes })
 }
 
 /// The memory of this machine, and how much of it all programs use.
 pub fn machine() -> Option<Limit> {
     let text = read_to_string("/proc/meminfo").ok()?;
     let bytes = kib(&text, "MemTotal:")?;
-    Some(Limit { what: "the whole machine", used: bytes - kib(&text, "MemAvailable:")?.min(bytes), bytes })
+    let available = kib(&text, "MemAvailable:")?;
+    Some(Limit { what: "the whole machine", used: bytes.saturating_sub(available), bytes })
 }
 
 /// The limit of the control group, which systemd sets.
@@ -166,7 +181,9 @@ fn group(status: &str) -> Option<Limit> {
 /// The value of a line of a /proc file that gives it in KiB, in bytes. procfs would demand many other lines, which
 /// the emulated /proc of a container may lack.
 fn kib(text: &str, name: &str) -> Option<u64> {
-    proc::field(text, name)?.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
+    let number = proc::field(text, name)?.split_whitespace().next()?;
+    let kib: u64 = number.parse().ok()?;
+    Some(kib << 10)
 }
 
 #[cfg(test)]

@@ -1,9 +1,16 @@
 //! One running node: it starts the data directory, the log, Raft, the listener and the front ends, and stops them.
 //!
-//! Start, in order: identity, directory lock and ports ([`Claim`]); incarnation; revoked keys; log; Raft, which votes only after the
-//! others have admitted this start; listener; the first membership (once per cluster, on the node with the lowest id);
-//! upkeep; front ends. Stop, in order: front ends and sessions, because the end of a session is a log entry; Raft; the
-//! listener last, because Raft needs it until then.
+//! Each part needs the parts before it, so a start has a fixed order:
+//!
+//! 1. [`Claim::new`] reads the node's identity, locks the data directory, and binds the ports. So a second node with the
+//!    same directory or port fails before it changes the log.
+//! 2. [`Claim::start`] counts the start, learns which certificates are revoked, and opens the log.
+//! 3. Raft and the listener start. Raft votes only after the other members have admitted this start.
+//! 4. In a new cluster, the node with the lowest id writes the first membership.
+//! 5. The background tasks start, and then the *front ends*, through which the node itself uses the tree for others.
+//!
+//! A stop has the opposite order. The front ends stop first, because the end of their sessions is a log entry. Raft stops
+//! next. The listener stops last, because Raft needs it until then.
 //!
 //! Deliberately absent: mounts. Programs must not notice that a node ends, so each mount is a separate process and a
 //! client of the cluster.
@@ -64,9 +71,9 @@ use uuid::Uuid;
 
 /// The version of this build; in the profile `dist` with the commit.
 pub const VERSION: &str = env!("KEELFS_VERSION");
-/// Enough for 5,000 clients, which is half of the most. With a lower limit, a node warns.
+/// Enough open files for 5,000 clients, which is half of the most that a node accepts. With a lower limit, a node warns.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
-/// For a node with keys that also serves the cs733 protocol.
+/// The warning for a node that has a certificate, and also serves the cs733 protocol.
 pub const CS733_WARNING: &str = "the cs733 protocol checks neither certificates nor permissions: whoever reaches its port, such as \
                                  any user of this machine, can read and change all files in the top directory";
 /// The time limit of each step of a shutdown.
@@ -83,7 +90,7 @@ pub struct NodeOptions {
     /// Where the tree is mounted beside this node; shown in its status.
     pub mounts: Vec<PathBuf>,
     pub timing: Timing,
-    /// The node's keys; then peers and clients need keys too. `None`: nothing is encrypted or authenticated.
+    /// The node's certificate; then peers and clients need one too. `None`: nothing is encrypted or authenticated.
     pub keys: Option<Keys>,
     /// Allow connections from other machines although they are neither encrypted nor authenticated.
     pub insecure_no_tls: bool,
@@ -110,21 +117,23 @@ pub struct Claim {
     cs733: Option<TcpListener>,
     metrics: Option<monitor::Server>,
     rewriting: Rewriting,
-    front: CancellationToken,
+    stop_front_ends: CancellationToken,
 }
 
 /// A running node.
 pub struct Node {
     status: Arc<dyn Fn() -> NodeStatus + Send + Sync>,
+    /// How this node presents itself to others.
     own: Identity,
     server: Server,
     replica: Replica,
+    /// The clients inside this process. Their sessions end when the node stops.
     proxies: Vec<Proxy>,
     fatal: Fatal,
-    /// Stops the front ends and expiry.
-    front: CancellationToken,
-    /// Stops the listener.
-    back: CancellationToken,
+    /// Stops the front ends, and the background tasks that propose entries.
+    stop_front_ends: CancellationToken,
+    /// Stops the listener, and the tasks that must run for as long as Raft does.
+    stop_listener: CancellationToken,
     tasks: TaskTracker,
     data: PathBuf,
     _lock: Arc<DirectoryLock>,
@@ -152,10 +161,12 @@ impl Claim {
             Some(metrics) => Some(monitor::Server::bind(metrics).await.map_err(ExitError::setup)?),
             None => None,
         };
-        let (rewriting, front) = Default::default();
-        Ok(Claim { directory, options, lock, address, listener, cs733, metrics, rewriting, front })
+        let rewriting = Rewriting::default();
+        let stop_front_ends = CancellationToken::new();
+        Ok(Claim { directory, options, lock, address, listener, cs733, metrics, rewriting, stop_front_ends })
     }
 
+    /// Sets when the node defragments files while it leads.
     pub fn with_rewriting(self, rewriting: Rewriting) -> Claim {
         Claim { rewriting, ..self }
     }
@@ -168,74 +179,69 @@ impl Claim {
 
     /// Cancelled when the node begins to stop.
     pub fn stopping(&self) -> CancellationToken {
-        self.front.clone()
+        self.stop_front_ends.clone()
     }
 
     /// Start the node. It serves on return.
     pub async fn start(self) -> Result<Node, ExitError> {
-        let Claim { mut directory, options, lock, address, listener, cs733, metrics: monitor, rewriting, front } = self;
+        let Claim { mut directory, options, lock, address, listener, cs733, metrics: http, rewriting, stop_front_ends } =
+            self;
         fence::check(&directory.path)?;
         let incarnation = directory.count_start()?;
         let crashes = Crashes::mark_start(&directory.path);
-        let DataDirectory { cluster, node, path, .. } = &directory;
-        tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
+        log_start(&directory, address);
         let ledger = match &options.keys {
-            Some(keys) => Some(ledger::LedgerKeeper::open(&directory, keys.clone(), incarnation).await?),
+            Some(keys) => Some(ledger::LedgerSync::open(&directory, keys.clone(), incarnation).await?),
             None => None,
         };
+
         let (log, own) = open_log_of_start(&directory, options.keys.clone(), incarnation).await?;
         let fatal = Fatal::new();
         fatal.watch_log(&log);
-        let fresh = log.state().last.is_none() && log.state().last_purged.is_none();
+        let is_log_empty = log.state().last.is_none() && log.state().last_purged.is_none();
         let check_storage = {
             let directory = directory.clone();
             let log = log.clone();
             move || storage::check(&directory, &log)
         };
+
         let replica =
             Replica::start_tuned(own.clone(), log, directory.members.clone(), options.timing, options.tuning())
                 .await
                 .map_err(|e| with_exit_code(&e, "start raft"))?;
         fatal.watch_replica(replica.clone(), directory.path.clone());
+
         let status = status_of(&directory, &options, own.start, replica.clone(), address, cs733.as_ref());
-        let report = status.clone();
-        let server = Server::new(replica.clone(), own.clone(), move || report());
-        let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests());
-        let metrics = metrics.with(server.traffic(), options.keys.clone());
-        let metrics = metrics.with_disk(directory.path.clone(), check_storage);
-        let metrics = metrics.with_crashes(move || crashes.recent());
+        let server = Server::new(replica.clone(), own.clone(), {
+            let status = status.clone();
+            move || status()
+        });
+        let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests())
+            .with(server.traffic(), options.keys.clone())
+            .with_disk(directory.path.clone(), check_storage)
+            .with_crashes(move || crashes.recent());
         server.report_metrics({
             let metrics = metrics.clone();
             move || metrics.text()
         });
-        let (back, tasks) = (CancellationToken::new(), TaskTracker::new());
+
         let mut node = Node {
             status,
-            own: own.clone(),
-            server: server.clone(),
-            replica: replica.clone(),
+            own,
+            server,
+            replica,
             proxies: Vec::new(),
             fatal,
-            front,
-            back,
-            tasks,
+            stop_front_ends,
+            stop_listener: CancellationToken::new(),
+            tasks: TaskTracker::new(),
             data: directory.path.clone(),
             _lock: lock,
         };
-        let dispatch = Arc::new(Dispatch::new(replica.clone(), server));
-        let serving = dispatch.clone().serve(listener, own.clone(), node.back.clone());
-        node.spawn_essential("the listener", node.back.clone(), serving);
-        if let Some(ledger) = ledger {
-            node.spawn_essential("the ledger task", node.back.clone(), ledger.run(replica.clone(), node.back.clone()));
-        }
-        if options.listen.is_none() {
-            let may_be_open = options.keys.is_some() || options.insecure_no_tls;
-            let follower = moved::Follower { replica, own, handler: dispatch, listening: vec![address], may_be_open };
-            node.spawn_essential("the address task", node.back.clone(), follower.run(node.back.clone()));
-        }
-        node.start_monitor(metrics, monitor);
+        node.start_listener(listener, address, ledger, &options);
+        node.start_monitor(metrics, http);
         node.start_rewriter(rewriting);
-        if let Err(error) = node.bring_up(&mut directory, fresh, cs733).await {
+        if let Err(error) = node.bring_up(&mut directory, is_log_empty, cs733).await {
             node.stop().await;
             return Err(error);
         }
@@ -249,55 +255,88 @@ impl Node {
         Claim::new(options).await?.start().await
     }
 
-    /// Start what needs the listener: the first membership, expiry, the front ends.
+    /// Serve peers and clients, and keep up to date who may connect, and at which address.
+    fn start_listener(
+        &self,
+        listener: TcpListener,
+        address: SocketAddr,
+        ledger: Option<ledger::LedgerSync>,
+        options: &NodeOptions,
+    ) {
+        let stop = &self.stop_listener;
+        let dispatch = Arc::new(Dispatch::new(self.replica.clone(), self.server.clone()));
+        let serving = dispatch.clone().serve(listener, self.own.clone(), stop.clone());
+        self.spawn_essential("the listener", stop, serving);
+        if let Some(ledger) = ledger {
+            self.spawn_essential("the ledger task", stop, ledger.run(self.replica.clone(), stop.clone()));
+        }
+        // An address that the operator has given stays, whatever the membership says.
+        if options.listen.is_none() {
+            let new_addresses = moved::AddressWatcher {
+                replica: self.replica.clone(),
+                own: self.own.clone(),
+                handler: dispatch,
+                listening: vec![address],
+                allows_other_machines: options.keys.is_some() || options.insecure_no_tls,
+            };
+            self.spawn_essential("the address task", stop, new_addresses.run(stop.clone()));
+        }
+    }
+
+    /// Start what needs the listener: the first membership, the background tasks, and the cs733 protocol.
     async fn bring_up(
         &mut self,
         directory: &mut DataDirectory,
-        fresh: bool,
+        is_log_empty: bool,
         cs733: Option<TcpListener>,
     ) -> Result<(), ExitError> {
         if !directory.bootstrapped {
-            bootstrap(directory, &self.replica, &self.own, fresh).await?;
+            bootstrap(directory, &self.replica, &self.own, is_log_empty).await?;
         }
-        let (fatal, stop) = (self.fatal.clone(), self.back.clone());
-        let identity = members::keep_identity(self.replica.clone(), directory.clone(), fatal, stop.clone());
-        self.spawn_essential("the data directory task", stop, identity);
-        let (replica, front) = (&self.replica, &self.front);
-        self.spawn_essential("snapshots", front.clone(), snapshots::run(replica.clone(), front.clone()));
-        self.spawn_essential("expiry", front.clone(), expiry::run(replica.clone(), front.clone()));
-        self.spawn_essential("the log of losses", front.clone(), losses::log(replica.clone(), front.clone()));
-        self.spawn_essential("the memory watch", front.clone(), memory::watch(replica.clone(), front.clone()));
-        let registration = members::register_start(self.server.clone(), replica.clone(), front.clone());
-        self.spawn_essential("the registration task", front.clone(), registration);
-        let maintenance = members::maintain_membership(replica.clone(), self.own.clone(), front.clone());
-        self.spawn_essential("the membership task", front.clone(), maintenance);
+        let replica = &self.replica;
+        let identity =
+            members::keep_identity(replica.clone(), directory.clone(), self.fatal.clone(), self.stop_listener.clone());
+        self.spawn_essential("the data directory task", &self.stop_listener, identity);
+
+        let stop = &self.stop_front_ends;
+        self.spawn_essential("snapshots", stop, snapshots::run(replica.clone(), stop.clone()));
+        self.spawn_essential("expiry", stop, expiry::run(replica.clone(), stop.clone()));
+        self.spawn_essential("the log of losses", stop, losses::log(replica.clone(), stop.clone()));
+        self.spawn_essential("the memory watch", stop, memory::watch(replica.clone(), stop.clone()));
+        let registration = members::register_start(self.server.clone(), replica.clone(), stop.clone());
+        self.spawn_essential("the registration task", stop, registration);
+        let maintenance = members::maintain_membership(replica.clone(), self.own.clone(), stop.clone());
+        self.spawn_essential("the membership task", stop, maintenance);
         self.start_gateway(cs733);
         Ok(())
     }
 
-    /// It also serves while the node waits for its cluster.
-    fn start_monitor(&mut self, metrics: NodeMetrics, server: Option<monitor::Server>) {
-        let stop = self.front.clone();
+    /// Serve the metrics and the status page. They also answer while the node waits for its cluster.
+    fn start_monitor(&mut self, metrics: NodeMetrics, http: Option<monitor::Server>) {
+        let stop = self.stop_front_ends.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
-        if let Some(server) = server {
+        if let Some(http) = http {
             let page = page::routes(ClusterClient::within(self.server.clone()), self.proxy("status page"));
             let routes = metrics::route(move || metrics.text()).merge(page);
-            let serving = server.serve(routes, stop.clone());
-            self.spawn_essential("the metrics listener", stop, serving);
+            let serving = http.serve(routes, stop.clone());
+            self.spawn_essential("the metrics listener", &stop, serving);
         }
     }
 
     fn start_rewriter(&self, mode: Rewriting) {
-        let (replica, stop) = (self.replica.clone(), self.front.clone());
-        let rewriter = async move { _ = stop.run_until_cancelled(replica.rewrite_worn_files(mode)).await };
-        self.spawn_essential("the rewriter", self.front.clone(), rewriter);
+        let replica = self.replica.clone();
+        let stop = self.stop_front_ends.clone();
+        let rewriter = async move {
+            stop.run_until_cancelled(replica.rewrite_worn_files(mode)).await;
+        };
+        self.spawn_essential("the rewriter", &self.stop_front_ends, rewriter);
     }
 
     fn start_gateway(&mut self, cs733: Option<TcpListener>) {
         if let Some(listener) = cs733 {
             let proxy = self.proxy("cs733");
-            let serving = gateway::serve(proxy, listener, self.front.clone());
-            self.spawn_essential("the cs733 listener", self.front.clone(), serving);
+            let serving = gateway::serve(proxy, listener, self.stop_front_ends.clone());
+            self.spawn_essential("the cs733 listener", &self.stop_front_ends, serving);
         }
     }
 
@@ -305,10 +344,10 @@ impl Node {
     fn spawn_essential(
         &self,
         what: &'static str,
-        stop: CancellationToken,
+        stop: &CancellationToken,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.tasks.spawn(self.fatal.clone().run_until_stopped(what, stop, task));
+        self.tasks.spawn(self.fatal.clone().run_until_stopped(what, stop.clone(), task));
     }
 
     /// The tree as seen through this node. The proxy has a session of its own, which ends when the node stops.
@@ -370,12 +409,12 @@ impl Node {
     pub async fn stop(&mut self) {
         // First, because the expiry task advances the time by which a holder counts as silent.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
-        self.front.cancel();
+        self.stop_front_ends.cancel();
         step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;
         step("ending the leases", self.replica.leases().end_clients()).await;
         step("transferring leadership", self.transfer_leadership()).await;
         step("stopping raft", self.replica.shutdown()).await;
-        self.back.cancel();
+        self.stop_listener.cancel();
         self.tasks.close();
         step("closing connections", self.tasks.wait()).await;
         let data = self.data.clone();
@@ -383,10 +422,16 @@ impl Node {
     }
 }
 
+/// Run one step of a shutdown. After its time limit, the shutdown continues without it.
 async fn step<T>(what: &str, work: impl Future<Output = T>) {
     if timeout(STEP_TIMEOUT, work).await.is_err() {
         tracing::warn!("{what} takes more than {STEP_TIMEOUT:?}: continuing without it");
     }
+}
+
+fn log_start(directory: &DataDirectory, address: SocketAddr) {
+    let DataDirectory { cluster, node, path, .. } = directory;
+    tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
 }
 
 /// Each connection needs an open file; the usual limit of 1024 is too low for a server.
@@ -404,29 +449,29 @@ fn raise_open_files_limit() {
     }
 }
 
+/// The address for peers and clients. Fails if other machines could connect without encryption, also to the cs733 port.
 fn listen_address(directory: &DataDirectory, options: &NodeOptions) -> Result<SocketAddr, ExitError> {
     let address = options.listen.or_else(|| directory.address().map(NodeAddress::to_listen));
     let address = address.ok_or_else(|| ExitError::setup("no address to listen at: give --listen"))?;
-    let open = |address: &SocketAddr| !address.ip().is_loopback() && !options.insecure_no_tls;
-    let refused = |address: SocketAddr, instead: &str| {
-        Err(ExitError::setup(format!(
-            "cannot listen at {address}: other machines can reach it, and nothing would be encrypted or authenticated; \
-             {instead}, or give --insecure-no-tls on a network that you trust"
-        )))
-    };
-    if open(&address) && options.keys.is_none() {
-        return refused(
-            address,
-            "give the node a certificate with --tls (see `keelfs keys --help`), use a loopback address",
-        );
+    let needs_encryption = |address: &SocketAddr| !address.ip().is_loopback() && !options.insecure_no_tls;
+    if needs_encryption(&address) && options.keys.is_none() {
+        let advice = "give the node a certificate with --tls (see `keelfs keys --help`), use a loopback address";
+        return Err(unencrypted(address, advice));
     }
-    match options.cs733_listen.filter(open) {
-        Some(cs733) => refused(cs733, "the cs733 protocol has no encryption: use a loopback address"),
-        None => Ok(address),
+    if let Some(cs733) = options.cs733_listen.filter(needs_encryption) {
+        return Err(unencrypted(cs733, "the cs733 protocol has no encryption: use a loopback address"));
     }
+    Ok(address)
 }
 
-/// A node needs the keys of a node: its peers do not accept those of a client.
+fn unencrypted(address: SocketAddr, advice: &str) -> ExitError {
+    ExitError::setup(format!(
+        "cannot listen at {address}: other machines can reach it, and nothing would be encrypted or authenticated; \
+         {advice}, or give --insecure-no-tls on a network that you trust"
+    ))
+}
+
+/// Fails for the certificate of a client, which the node's peers would not accept.
 pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     match keys.map(Keys::role) {
         None | Some(Role::Node) => Ok(()),
@@ -440,17 +485,18 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
 /// Listen at the address of the node. If this fails, the node may have been moved while it was down.
 async fn listen(directory: &mut DataDirectory, options: &NodeOptions) -> Result<(SocketAddr, TcpListener), ExitError> {
     let address = listen_address(directory, options)?;
-    let failed = match bind_for_peers(address, directory, options).await {
+    let bind_error = match bind_for_peers(address, directory, options).await {
         Ok(listener) => return Ok((address, listener)),
         Err(error) if options.listen.is_some() => return Err(error),
         Err(error) => error,
     };
-    let Some(node_address) = moved::new_address(directory, options.keys.as_ref()).await else { return Err(failed) };
+
+    let Some(node_address) = moved::new_address(directory, options.keys.as_ref()).await else { return Err(bind_error) };
     let moved = directory.moved_to(node_address.clone());
-    let address = listen_address(&moved, options)?;
-    let listener = bind_for_peers(address, &moved, options).await?;
+    let new_address = listen_address(&moved, options)?;
+    let listener = bind_for_peers(new_address, &moved, options).await?;
     directory.record_move(node_address)?;
-    Ok((address, listener))
+    Ok((new_address, listener))
 }
 
 async fn bind_for_peers(
@@ -476,7 +522,8 @@ async fn bind(
             ErrorKind::AddrInUse => "; `ss -ltnp` shows the program that uses this port",
             _ => "",
         };
-        let (data, node) = (directory.path.display(), directory.node);
+        let data = directory.path.display();
+        let node = directory.node;
         ExitError::failed(format!(
             "cannot listen for {purpose} at {address}: {error}. {data} holds node {node}: is it the right directory?{advice}"
         ))
@@ -489,24 +536,28 @@ async fn open_log_of_start(
     keys: Option<Keys>,
     incarnation: u64,
 ) -> Result<(Log, Identity), ExitError> {
+    let (run, opening_run) = Uuid::new_v4().as_u64_pair();
     // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
     // requests have a run of their own, and a log end that admission always accepts.
-    let (instance, run) = (directory.instance, Uuid::new_v4().as_u64_pair());
-    let opening = Start { instance, incarnation, run: run.1, log_end: u64::MAX };
+    let opening = Start { instance: directory.instance, incarnation, run: opening_run, log_end: u64::MAX };
     let own = Identity { cluster: directory.cluster, node: Some(directory.node), start: opening, keys };
     let log = open_log(directory, own.clone()).await?;
+
     let log_end = log.reach();
     memory::expect(log.snapshot_bytes());
-    let start = Start { run: run.0, log_end, ..opening };
+    let start = Start { run, log_end, ..opening };
     Ok((log, Identity { start, ..own }))
 }
 
 /// Open the log. Damaged entries that no snapshot covers are fetched from the other nodes.
 async fn open_log(directory: &DataDirectory, own: Identity) -> Result<Log, ExitError> {
-    let (path, members) = (directory.log(), directory.members.clone());
+    let path = directory.log();
+    let members = directory.members.clone();
     let open = move || Log::open_with_peers(&path, &|range| raft::supply(&own, &members, range));
-    let opened = tokio::task::spawn_blocking(open).await;
-    Ok(opened.map_err(|e| ExitError::failed(format!("cannot open the log: {e}")))??)
+    match tokio::task::spawn_blocking(open).await {
+        Ok(opened) => Ok(opened?),
+        Err(e) => Err(ExitError::failed(format!("cannot open the log: {e}"))),
+    }
 }
 
 /// An error of Raft's start. If a storage error caused it, the exit code is that of the storage error.
@@ -528,18 +579,18 @@ async fn bootstrap(
     directory: &mut DataDirectory,
     replica: &Replica,
     own: &Identity,
-    fresh: bool,
+    is_log_empty: bool,
 ) -> Result<(), ExitError> {
-    if fresh {
+    if is_log_empty {
         check_not_founded(directory, own).await?;
         tokio::select! {
             founded = replica.initialize(directory.members.clone()) => founded.map_err(|e| with_exit_code(&e, "found the cluster"))?,
-            // Then the data directory task ends the node.
+            // The data directory task sees the rejection too, and ends the node.
             _ = replica.admission().rejected() => return Ok(()),
         }
         tracing::info!("founded cluster {} with {} members", directory.cluster, directory.members.len());
     }
-    // Not fresh: an earlier start founded the cluster, and stopped before it recorded that.
+    // If the log has entries, an earlier start founded the cluster, and stopped before it recorded that.
     directory.mark_bootstrapped()
 }
 
@@ -561,6 +612,7 @@ async fn check_not_founded(directory: &DataDirectory, own: &Identity) -> Result<
     }
 }
 
+/// A function that returns the node's current status.
 fn status_of(
     directory: &DataDirectory,
     options: &NodeOptions,
@@ -571,7 +623,7 @@ fn status_of(
 ) -> Arc<dyn Fn() -> NodeStatus + Send + Sync> {
     let mounts: Vec<String> = options.mounts.iter().map(|path| path.display().to_string()).collect();
     let cs733 = cs733.and_then(|listener| listener.local_addr().ok());
-    let (cluster, node) = (directory.cluster, directory.node);
+    let DataDirectory { cluster, node, .. } = *directory;
     Arc::new(move || NodeStatus {
         cluster,
         node,

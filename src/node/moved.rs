@@ -28,7 +28,8 @@ const ASK_TIME: Duration = Duration::from_secs(2);
 
 /// The address that other members have for this node, if it is not the one in its data directory.
 pub async fn new_address(directory: &DataDirectory, keys: Option<&Keys>) -> Option<NodeAddress> {
-    let (own, deadline) = (directory.address(), Instant::now() + ASK_TIME);
+    let own = directory.address();
+    let deadline = Instant::now() + ASK_TIME;
     let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
     let asked = others.map(async |(_, node_address)| {
         let address = tokio::time::timeout(ASK_TIME, node_address.looked_up()).await.ok()?.ok()?;
@@ -41,25 +42,26 @@ pub async fn new_address(directory: &DataDirectory, keys: Option<&Keys>) -> Opti
 }
 
 /// Listens at the addresses that a node gets while it runs.
-pub struct Follower {
+pub struct AddressWatcher {
     pub replica: Replica,
     pub own: Identity,
     pub handler: Arc<Dispatch>,
     /// Where the node listens already.
     pub listening: Vec<SocketAddr>,
     /// Whether other machines may connect to this node.
-    pub may_be_open: bool,
+    pub allows_other_machines: bool,
 }
 
-impl Follower {
+impl AddressWatcher {
     pub async fn run(mut self, stop: CancellationToken) {
-        let (mut servers, mut reported) = (JoinSet::new(), None);
+        let mut servers = JoinSet::new();
+        // The last address whose failure was logged.
+        let mut reported = None;
         while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
-            let Some(node_address) =
-                self.replica.own_place().filter(|node_address| !covers(&self.listening, node_address))
-            else {
+            let Some(node_address) = self.replica.own_place() else { continue };
+            if covers(&self.listening, &node_address) {
                 continue;
-            };
+            }
             match self.listen(&node_address).await {
                 Ok(listener) => {
                     tracing::info!("the address of this node is {node_address} now: listening there too");
@@ -78,7 +80,7 @@ impl Follower {
 
     async fn listen(&mut self, node_address: &NodeAddress) -> Result<TcpListener, String> {
         let address = node_address.to_listen();
-        if !address.ip().is_loopback() && !self.may_be_open {
+        if !address.ip().is_loopback() && !self.allows_other_machines {
             return Err("nothing would be encrypted or authenticated; start the node with --tls".into());
         }
         let with_ipv6 = node_address.needs_ipv6(self.own.keys.is_some()).await;
@@ -88,7 +90,7 @@ impl Follower {
     }
 }
 
-/// Whether a node that listens at these addresses can be reached at its place. For a name, the port decides: the
+/// Whether a node that listens at these addresses can be reached at `node_address`. For a name, the port decides: the
 /// machine may look up its own name differently than others do.
 fn covers(listening: &[SocketAddr], node_address: &NodeAddress) -> bool {
     let is_same_ip = |at: &SocketAddr| match node_address {

@@ -23,12 +23,12 @@ pub fn is_wanted() -> bool {
     std::env::var_os(SOCKET).is_some()
 }
 
-/// The service can be used; also the end of a reload.
+/// Says that the service can be used, after its start or after a reload.
 pub fn ready() {
     send("READY=1\nSTATUS=");
 }
 
-/// The end of a reload that has failed, for this reason.
+/// Says that a reload has failed for this reason, and that the service can still be used.
 pub fn ready_despite(why: &str) {
     send(&format!("READY=1\nSTATUS={}", why.replace('\n', " ")));
 }
@@ -60,7 +60,7 @@ fn send(message: &str) {
     }
 }
 
-/// A path, or with `@` a name without a file.
+/// The socket is a path, or an abstract name that begins with `@`.
 fn address(socket: &OsStr) -> io::Result<SocketAddr> {
     match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),

@@ -1,6 +1,9 @@
-//! What the leader does for snapshots: it runs their schedules, and gives scheduled ones up while the disks are full.
+//! What the leader does for snapshots: it runs their schedules, and deletes scheduled snapshots while the disks are full.
+//!
+//! The state machine has no clock, and does not know the disks. So the leader looks four times a second, and proposes a
+//! command when a schedule is due, or when the disks have stayed full for [`FULL_RECLAIM_TIME`].
 
-use crate::fs::{Command, Name, Request, SnapshotCommand, Verdict};
+use crate::fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
 use crate::raft::pauses::until_next;
 use crate::raft::{Replica, compute};
 use crate::timing::FULL_RECLAIM_TIME;
@@ -14,45 +17,62 @@ const PROPOSAL_TIME: Duration = Duration::from_secs(60);
 /// The last second that has a year of four digits.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
+/// While this node leads, propose what snapshots need, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
     let mut full_since = None;
     let work = async {
         loop {
             until_next(POLL_INTERVAL).await;
-            let leaders_time = replica.cluster_time();
-            if leaders_time.is_none() || !replica.are_data_nodes_full() {
+            // Only the leader has a cluster time.
+            let Some(now) = replica.cluster_time() else {
                 full_since = None;
-            } else if full_since.get_or_insert_with(Instant::now).elapsed() >= FULL_RECLAIM_TIME {
-                relieve_disks(&replica).await;
-                full_since = None;
-            }
-            for schedule in leaders_time.map(|now| replica.state().due_schedules(now)).unwrap_or_default() {
-                if let Some(name) = name_at(&schedule, SystemTime::now()) {
-                    propose(&replica, SnapshotCommand::RunSchedule { schedule, name, verdict: Verdict::default() })
-                        .await;
+                continue;
+            };
+            if replica.are_data_nodes_full() {
+                let since = *full_since.get_or_insert_with(Instant::now);
+                if since.elapsed() >= FULL_RECLAIM_TIME {
+                    delete_oldest(&replica).await;
+                    full_since = None;
                 }
+            } else {
+                full_since = None;
             }
+            run_due_schedules(&replica, now).await;
         }
     };
     stop.run_until_cancelled(work).await;
 }
 
-async fn relieve_disks(replica: &Replica) {
-    if let Some(command) = compute(|| replica.state().relief_for_disks_with(&|index| replica.body_length(index))) {
+async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
+    let schedules = replica.state().due_schedules(now);
+    for schedule in schedules {
+        if let Some(name) = name_at(&schedule, SystemTime::now()) {
+            propose(replica, SnapshotCommand::RunSchedule { schedule, name, verdict: Verdict::default() }).await;
+        }
+    }
+}
+
+/// Make room on full disks, if scheduled snapshots keep deleted data.
+async fn delete_oldest(replica: &Replica) {
+    let body_length = |index| replica.body_length(index);
+    let deletion = compute(|| replica.state().relief_for_disks_with(&body_length));
+    if let Some(command) = deletion {
         tracing::warn!("the disks are full: deleting the oldest scheduled snapshots");
         propose(replica, command).await;
     }
 }
 
-/// If this fails, the next check finds the same again.
+/// A failure is ignored, because the next check finds the same work again.
 async fn propose(replica: &Replica, command: SnapshotCommand) {
-    let _ =
-        timeout(PROPOSAL_TIME, replica.propose(Request::sessionless(Command::Snapshot(command)), Bytes::new())).await;
+    let request = Request::sessionless(Command::Snapshot(command));
+    let _ = timeout(PROPOSAL_TIME, replica.propose(request, Bytes::new())).await;
 }
 
-/// `hourly-20261228-140000`. With a colon, tar and rsync would take the name for that of a machine.
+/// The name of a scheduled snapshot, such as `hourly-20261228-140000`. It has no colon, because tar and rsync would take
+/// the part before a colon for the name of a machine.
 fn name_at(schedule: &Name, time: SystemTime) -> Option<Name> {
-    let time = humantime::format_rfc3339_seconds(time.clamp(UNIX_EPOCH, UNIX_EPOCH + LAST_TIME)).to_string();
-    Name::new(&[schedule.as_bytes(), b"-", time.replace(['-', ':', 'Z'], "").replace('T', "-").as_bytes()].concat())
-        .ok()
+    let time = time.clamp(UNIX_EPOCH, UNIX_EPOCH + LAST_TIME);
+    let rfc3339 = humantime::format_rfc3339_seconds(time).to_string();
+    let compact = rfc3339.replace(['-', ':', 'Z'], "").replace('T', "-");
+    Name::new(&[schedule.as_bytes(), b"-", compact.as_bytes()].concat()).ok()
 }

@@ -14,27 +14,27 @@ use rustix::fs::{Access, access, statvfs};
 /// With fewer free bytes, a lack of inodes only follows from the lack of blocks, as on XFS and ZFS.
 const FULL_BYTES: u64 = 64 << 20;
 
-/// May wait for the disk.
+/// Finds the first fault of the data directory. May wait for the disk.
 pub(super) fn check(directory: &DataDirectory, log: &Log) -> Result<(), StorageFault> {
-    let missing = directory.missing_file().map_err(|error| StorageFault::Unusable(error.message))?;
-    if let Some(what) = missing {
+    let missing_beside_log = directory.missing_file().map_err(|error| StorageFault::Unusable(error.message))?;
+    if let Some(what) = missing_beside_log {
         return Err(StorageFault::Missing(what));
     }
-    let missing = log.missing_file().map_err(|error| StorageFault::Unusable(plain(&error)))?;
-    if let Some(what) = missing {
+    let missing_in_log = log.missing_file().map_err(|error| StorageFault::Unusable(plain(&error)))?;
+    if let Some(what) = missing_in_log {
         return Err(StorageFault::Missing(what));
     }
     check_writable(directory).map_err(StorageFault::Unusable)
 }
 
 fn check_writable(directory: &DataDirectory) -> Result<(), String> {
-    for folder in [directory.path.clone(), directory.log()] {
-        let cannot_write = |why| format!("cannot write in {}: {}", folder.display(), plain(&why));
-        access(&folder, Access::WRITE_OK).map_err(cannot_write)?;
-        let disk = statvfs(&folder).map_err(cannot_write)?;
+    for path in [directory.path.clone(), directory.log()] {
+        let cannot_write = |why| format!("cannot write in {}: {}", path.display(), plain(&why));
+        access(&path, Access::WRITE_OK).map_err(cannot_write)?;
+        let disk = statvfs(&path).map_err(cannot_write)?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
         if lacks_inodes(&disk) && free_bytes >= FULL_BYTES {
-            return Err(format!("the file system of {} has no free inode", folder.display()));
+            return Err(format!("the file system of {} has no free inode", path.display()));
         }
     }
     Ok(())

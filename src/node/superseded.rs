@@ -1,6 +1,8 @@
 //! The mark that keeps a node from starting again after it has met the cluster that replaces its own.
 //!
-//! Without it, a majority of the old nodes would serve the old files again whenever the new cluster is out of reach.
+//! `keelfs recover` makes a new cluster from one node after the majority was lost. If the lost nodes return after all,
+//! they still have the old files. Without the mark, a majority of them would serve these files again whenever the new
+//! cluster is out of reach.
 
 use super::exit::{Exit, ExitError};
 use std::fs;
@@ -24,9 +26,12 @@ pub(super) fn check(data: &Path) -> Result<(), ExitError> {
     }
 }
 
-/// The node begins a cluster of its own.
+/// Remove the mark, because the node begins a cluster of its own.
 pub(super) fn remove(data: &Path) -> io::Result<()> {
-    fs::remove_file(data.join(SUPERSEDED)).or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) })
+    match fs::remove_file(data.join(SUPERSEDED)) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 fn error(data: &Path, why: &str) -> ExitError {
