@@ -3,8 +3,8 @@
 //! The first reason wins. After a failed write nothing more may be acknowledged, so a separate thread ends the process
 //! within a second, even if another part of it hangs.
 
+use super::diverged;
 use super::exit::{Exit, ExitError};
-use super::fence;
 use crate::log::Log;
 use crate::raft::{Ending, Replica};
 use futures_util::FutureExt;
@@ -47,8 +47,8 @@ impl Fatal {
             fatal.report(match ending {
                 Ending::Storage(error) => ExitError::from(&*error),
                 Ending::Diverged(why) => {
-                    crate::raft::compute(|| fence::mark(&data, &why));
-                    ExitError::new(Exit::Damaged, fence::fenced_message(&data, &why))
+                    crate::raft::compute(|| diverged::mark(&data, &why));
+                    ExitError::new(Exit::Damaged, diverged::message(&data, &why))
                 }
                 Ending::Raft(why) => ExitError::failed(format!("raft has ended: {why}")),
             });

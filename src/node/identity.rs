@@ -19,7 +19,7 @@
 //! Cost: after the loss of a disk the node needs a new id (`member replace`); it cannot be repaired in place.
 
 use super::exit::{Exit, ExitError};
-use super::fence::{RESERVE, release_reserve};
+use super::reserve::{RESERVE, release_reserve};
 use super::superseded;
 use crate::log::is_full;
 use crate::net::{NodeAddress, NodeId, lineage};

@@ -19,10 +19,10 @@
 //! ([`exit::Exit`]). The program that started it decides about a restart.
 
 mod crashes;
+mod diverged;
 pub mod exit;
 pub mod expiry;
 mod fatal;
-mod fence;
 pub mod identity;
 mod ledger;
 mod losses;
@@ -30,6 +30,7 @@ pub mod members;
 pub mod memory;
 mod moved;
 pub mod notify;
+mod reserve;
 mod rest;
 pub mod signals;
 pub mod snapshots;
@@ -186,7 +187,7 @@ impl Claim {
     pub async fn start(self) -> Result<Node, ExitError> {
         let Claim { mut directory, options, lock, address, listener, cs733, metrics: http, rewriting, stop_front_ends } =
             self;
-        fence::check(&directory.path)?;
+        diverged::check(&directory.path)?;
         let incarnation = directory.count_start()?;
         let crashes = Crashes::mark_start(&directory.path);
         log_start(&directory, address);

@@ -13,7 +13,7 @@ const SUPERSEDED: &str = "superseded";
 
 /// Mark this data directory, and return the error with which the node ends.
 pub(super) fn mark(data: &Path, why: &str) -> ExitError {
-    super::fence::write_mark(data, SUPERSEDED, why);
+    super::reserve::write_mark(data, SUPERSEDED, why);
     error(data, why)
 }
 

@@ -1,27 +1,21 @@
-//! The mark that keeps a node whose state has diverged from starting again.
+//! The disk space that a data directory holds in reserve, and the marks that may need that space.
 //!
-//! The wrong state may be in the node's newest snapshot. Without the mark, the node would serve it after a start, until
-//! the next comparison of the replicas.
+//! A node that has diverged, or whose cluster was replaced, leaves a *mark*: a file that refuses the next start. The
+//! mark must be written on a full disk too, and so must the number of each start. So the node keeps a file that it can
+//! delete to make room.
 
-use super::exit::{Exit, ExitError};
 use crate::log::is_full;
 use std::io::{self, Write};
 use std::path::Path;
 
-const FENCED: &str = "fenced";
 /// A file whose space is for marks, and for the next start, on a full disk.
 pub(super) const RESERVE: &str = "reserve";
 /// How often writing the mark is tried on a full disk. The released reserve can be filled again before the mark is
 /// written.
 const TRIES: usize = 4;
 
-/// Mark this data directory as fenced.
-pub(super) fn mark(data: &Path, why: &str) {
-    write_mark(data, FENCED, why);
-}
-
-/// Create a file that refuses the next start. It is written in place, because an empty one does that too. A failure is
-/// only logged, because the node ends in any case.
+/// Create a file that refuses the next start. It is written in place, because an empty file refuses the start too. A
+/// failure is only logged, because the node ends in any case.
 pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     let path = data.join(name);
     let write = || {
@@ -53,39 +47,9 @@ fn with_reserve(data: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::R
     write()
 }
 
-/// Fails if this data directory is fenced.
-pub(super) fn check(data: &Path) -> Result<(), ExitError> {
-    let file = data.join(FENCED);
-    let why = match std::fs::read(&file) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(ExitError::failed(format!("cannot read {}: {e}", file.display()))),
-    };
-    Err(ExitError::new(Exit::Damaged, fenced_message(data, &why)))
-}
-
-/// The message for the operator.
-pub(super) fn fenced_message(data: &Path, why: &str) -> String {
-    format!(
-        "{why}. Keep {} for an analysis; while the file {FENCED} is in it, \
-         no node starts from it",
-        data.display()
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_fenced_directory_is_refused_with_the_reason() {
-        let data = tempfile::tempdir().unwrap();
-        check(data.path()).unwrap();
-        mark(data.path(), "it has diverged at entry 7");
-        let refused = check(data.path()).unwrap_err();
-        assert_eq!(refused.exit, Exit::Damaged);
-        assert!(refused.message.contains("entry 7") && refused.message.contains("for an analysis"), "{refused}");
-    }
 
     #[test]
     fn on_a_full_disk_the_reserve_makes_space_for_the_mark() {
