@@ -7,7 +7,8 @@
 //! 2. [`Claim::start`] counts the start, learns which certificates are revoked, and opens the log.
 //! 3. Raft and the listener start. Raft votes only after the other members have admitted this start.
 //! 4. In a new cluster, the node with the lowest id writes the first membership.
-//! 5. The background tasks start, and then the *front ends*, through which the node itself uses the tree for others.
+//! 5. The background tasks start. So do the *front ends*, the status page and the cs733 protocol, which are clients of
+//!    the node in its own process.
 //!
 //! A stop has the opposite order. The front ends stop first, because the end of their sessions is a log entry. Raft stops
 //! next. The listener stops last, because Raft needs it until then.
@@ -31,7 +32,6 @@ pub mod memory;
 mod moved;
 pub mod notify;
 mod reserve;
-mod rest;
 pub mod signals;
 pub mod snapshots;
 mod storage;

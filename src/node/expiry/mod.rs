@@ -1,0 +1,169 @@
+//! What the leader proposes on its own: expiries and ends of sessions that are due, and ticks.
+//!
+//! The state machine has no clock, so a deadline takes effect only through an entry. For example, a file's deadline is
+//! 130 s of cluster time. At its next check after that time, [`run`] proposes `Expire { ino, deadline }`. Every node
+//! applies that entry, and removes the file unless the file was renewed meanwhile (`fs/commands/expiry.rs`).
+//!
+//! Invariants:
+//!
+//! * This module only proposes. It selects what is due by the cluster time that a proposal would get now, and the
+//!   entry's own stamp decides again. So a deadline never takes effect before its cluster time. Usually it takes effect
+//!   within one poll interval; a failover or a delegation of the file adds to that.
+//! * While there is a deadline, a cluster without changes gets ticks: entries that only advance cluster time. A new leader
+//!   continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//!
+//! Cost: one entry a second while there is any deadline, unless the cluster is idle.
+//!
+//! | file | question |
+//! |---|---|
+//! | `sessions` | may a session end whose deadline has passed? |
+//! | `commits` | when was the last entry committed, and since when have entries come without a break? |
+//! | `idle` | how soon is the next tick needed? |
+
+mod commits;
+mod idle;
+mod sessions;
+#[cfg(test)]
+mod tests;
+
+pub(super) use commits::POLL_INTERVAL;
+
+use crate::fs::{ClusterTime, Command, LogIndex, Refusal, Request, State};
+use crate::raft::Replica;
+use crate::raft::pauses::until_next;
+use bytes::Bytes;
+use commits::Commits;
+use futures_util::future::join_all;
+use idle::IdleSessions;
+use sessions::SessionCheck;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// The most proposals in flight. If a full batch was applied, the next check follows without a pause.
+pub(super) const BATCH_MAX: usize = 256;
+/// The time limit of a batch.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What to propose at one check.
+#[derive(Debug, PartialEq, Eq)]
+enum Due {
+    Nothing,
+    Tick,
+    Commands(Vec<Command>),
+}
+
+/// While this node leads, propose what is due, until `stop`.
+pub async fn run(replica: Replica, stop: CancellationToken) {
+    let last_stamp = || replica.state().cluster_time();
+    let mut commits = Commits { last_stamp: last_stamp(), ..Commits::new(Instant::now()) };
+    let mut idle = IdleSessions::default();
+    // The delegations that have blocked an expiry, and that the cluster is recalling for it.
+    let mut recalled = BTreeSet::new();
+    let mut may_be_more_due = false;
+    loop {
+        if !may_be_more_due {
+            let Some(()) = stop.run_until_cancelled(pause(&replica, &mut recalled)).await else { return };
+        }
+        may_be_more_due = false;
+
+        // Cluster time must be read first: the process may be paused between any two of these reads.
+        let leaders_time = replica.cluster_time();
+        let state = replica.state();
+        let now = Instant::now();
+        commits.observe(state.cluster_time(), now);
+        let Some(time) = leaders_time else {
+            idle.observe(&state, BTreeSet::new(), now);
+            continue;
+        };
+        idle.observe(&state, replica.members_up_to_date(), now);
+        commits.observe_jump(time, now);
+
+        let commands = match due(&state, time, &commits, &idle, now, || !replica.are_disks_full()) {
+            Due::Nothing => continue,
+            Due::Tick => vec![Command::Tick],
+            Due::Commands(commands) => commands,
+        };
+        drop(state);
+        let is_full_batch = commands.len() == BATCH_MAX;
+        let proposing = commits.observe_during(propose(&replica, commands, &mut recalled), last_stamp);
+        let are_all_applied = stop.run_until_cancelled(proposing).await == Some(true);
+        may_be_more_due = is_full_batch && are_all_applied;
+    }
+}
+
+/// Wait for the next check. A recalled delegation that ends cuts the pause short: its holder will soon borrow the files
+/// again, so the expiry must be proposed before that.
+async fn pause(replica: &Replica, recalled: &mut BTreeSet<LogIndex>) {
+    let has_recalled = !recalled.is_empty();
+    tokio::select! {
+        biased;
+        () = until_next(POLL_INTERVAL) => {}
+        Some(()) = until_one_has_ended(replica, recalled), if has_recalled => {}
+    }
+}
+
+/// Wait until at least one of these delegations has ended, and remove those that have. `None`: the replica has stopped.
+async fn until_one_has_ended(replica: &Replica, delegations: &mut BTreeSet<LogIndex>) -> Option<()> {
+    let mut applied = replica.applied();
+    loop {
+        let count_before = delegations.len();
+        delegations.retain(|delegation| replica.state().is_recalled(*delegation).is_some());
+        if delegations.len() < count_before {
+            return Some(());
+        }
+        applied.changed().await.ok()?;
+    }
+}
+
+/// What to propose at the cluster time `time`: the expiries and ends of sessions that are due, or else perhaps a tick.
+fn due(
+    state: &State,
+    time: ClusterTime,
+    commits: &Commits,
+    idle: &IdleSessions,
+    now: Instant,
+    has_space: impl Fn() -> bool,
+) -> Due {
+    if state.next_deadline().is_none() {
+        return Due::Nothing;
+    }
+    let sessions = SessionCheck { state, time, now, commits, idle, has_space: &has_space };
+    let may_propose = |command: &Command| match command {
+        Command::EndSession { session, last_seen } => sessions.may_end(*session, *last_seen),
+        _ => true,
+    };
+    let commands: Vec<Command> = state.due(time).filter(may_propose).take(BATCH_MAX).collect();
+    if !commands.is_empty() {
+        Due::Commands(commands)
+    } else if commits.time_since_last(now) >= idle.tick_interval(state, time) {
+        Due::Tick
+    } else {
+        Due::Nothing
+    }
+}
+
+/// Propose these commands, and wait until they are applied, so that the next check does not find them again. Returns
+/// whether all of them were applied. Adds the delegations that have blocked a command to `recalled`.
+async fn propose(replica: &Replica, commands: Vec<Command>, recalled: &mut BTreeSet<LogIndex>) -> bool {
+    let proposals = commands.into_iter().map(|command| replica.propose(Request::sessionless(command), Bytes::new()));
+    let Ok(results) = timeout(BATCH_TIMEOUT, join_all(proposals)).await else {
+        tracing::debug!("expiries and session ends were not committed within {BATCH_TIMEOUT:?}");
+        return false;
+    };
+    let mut are_all_applied = true;
+    for result in results {
+        match result {
+            Ok(Err(Refusal::Delegated(blocked))) => {
+                recalled.insert(blocked.delegation);
+            }
+            Ok(_) => {}
+            Err(error) => {
+                tracing::debug!("an expiry or session end was not committed: {error}");
+                are_all_applied = false;
+            }
+        }
+    }
+    are_all_applied
+}
