@@ -55,18 +55,19 @@ impl Password {
     /// Whether the header of an HTTP request contains it (`Authorization: Basic`). The time of the comparison depends
     /// only on the length.
     fn is_in(&self, value: &HeaderValue) -> bool {
-        let credentials = value.as_bytes().split_at_checked("Basic ".len());
-        let credentials = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Basic "));
-        let Some(Ok(credentials)) = credentials.map(|(_, text)| BASE64_STANDARD.decode(text.trim_ascii())) else {
+        let Some((scheme, encoded)) = value.as_bytes().split_at_checked("Basic ".len()) else { return false };
+        if !scheme.eq_ignore_ascii_case(b"Basic ") {
             return false;
-        };
-        // The user name contains no colon.
-        let colon = credentials.iter().position(|byte| *byte == b':');
-        colon.is_some_and(|colon| trimmed(&credentials[colon + 1..]).ct_eq(&self.0).into())
+        }
+        let Ok(credentials) = BASE64_STANDARD.decode(encoded.trim_ascii()) else { return false };
+        // The credentials are `USER:PASSWORD`, and the user name contains no colon.
+        let Some(colon) = credentials.iter().position(|byte| *byte == b':') else { return false };
+        trimmed(&credentials[colon + 1..]).ct_eq(&self.0).into()
     }
 }
 
-/// Without the byte order mark that some editors add. Prometheus sends it as part of the password.
+/// The password without white space around it, and without the byte order mark that some editors add. Prometheus sends
+/// that mark as part of the password.
 fn trimmed(password: &[u8]) -> &[u8] {
     password.strip_prefix("\u{feff}".as_bytes()).unwrap_or(password).trim_ascii()
 }

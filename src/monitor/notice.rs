@@ -1,5 +1,8 @@
-//! Machines tell each other of their shutdown by *notices*: sessions with a known label. So all releases can store
-//! them, and the notice of a machine that fails expires.
+//! Machines tell each other of their shutdown by *notices*: sessions with a known label.
+//!
+//! For example, a machine that reboots opens a session with the purpose `shutdown of node 2`. While that session exists,
+//! the other machines do not count on node 2 for the majority. A notice is an ordinary session, so all releases can store
+//! it, and the notice of a machine that fails expires.
 
 use crate::net::NodeId;
 
@@ -9,7 +12,7 @@ const OF_NODE: &str = "shutdown of node ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A machine shuts down, and its services and mounts still need the cluster. The machine has this node.
+    /// A machine shuts down, and its services and mounts still need the cluster. `Some`: the node of that machine.
     Mounts(Option<NodeId>),
     /// This node is about to stop.
     Node(NodeId),
@@ -25,7 +28,7 @@ impl Notice {
         }
     }
 
-    /// A label is `HOST, process PID, PURPOSE`. For a limited key, the node adds a last field.
+    /// A label is `HOST, process PID, PURPOSE`. For a scoped certificate, the node adds a last field.
     pub fn parse(label: &str) -> Option<Notice> {
         let fields: Vec<&str> = label.split(", ").collect();
         let node = |field: &str, prefix| field.strip_prefix(prefix)?.parse().ok();

@@ -28,9 +28,9 @@ use tokio_util::task::TaskTracker;
 const HEADER_TIME: Duration = Duration::from_secs(5);
 /// How long a connection lives. Browsers and Prometheus open another one.
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
-/// How much longer a response may take that has begun by then, or when the server stops.
+/// How much longer a response may take that has begun when its connection's time ends, or when the server stops.
 const LAST_RESPONSE_TIME: Duration = Duration::from_secs(2);
-/// How long a caller with a wrong password waits for the response, so that it can try few.
+/// How long a caller with a wrong password waits for the response, so that it can try only few passwords.
 const WRONG_PASSWORD_TIME: Duration = Duration::from_secs(1);
 const HEADERS_MAX: usize = 64;
 
@@ -69,14 +69,15 @@ pub struct Server {
 impl Server {
     /// Must be called within a tokio runtime. `Err` says what to change.
     pub async fn bind(options: &Options) -> Result<Server, String> {
-        let (access, address) = (options.check()?, options.address);
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.map_err(|error| format!("cannot listen for metrics at {address}: {error}"))?;
+        let access = options.check()?;
+        let address = options.address;
+        let bound = TcpListener::bind(address).await;
+        let listener = bound.map_err(|error| format!("cannot listen for metrics at {address}: {error}"))?;
         Ok(Server { listener, access })
     }
 
-    /// Answer HTTP requests until `stop` is cancelled and all connections have ended. All routes need what [`Options`]
-    /// say. A response must end within [`CONNECTION_TIME`].
+    /// Answer HTTP requests until `stop` is cancelled and all connections have ended. Each request is first checked
+    /// against the access that the [`Options`] allow. A response must end within [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
         let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check));
         let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, 16)));
@@ -86,9 +87,10 @@ impl Server {
             while let Ok(permit) = permits.clone().acquire_owned().await {
                 match self.listener.accept().await {
                     Ok((stream, _)) => {
-                        let (routes, stop) = (routes.clone(), stop.clone());
+                        let routes = routes.clone();
+                        let stop = stop.clone();
                         tasks.spawn(async move {
-                            connected(stream, routes, stop).await;
+                            serve_connection(stream, routes, stop).await;
                             drop(permit);
                         });
                     }
@@ -106,7 +108,7 @@ impl Server {
     }
 }
 
-async fn connected(stream: TcpStream, routes: Router, stop: CancellationToken) {
+async fn serve_connection(stream: TcpStream, routes: Router, stop: CancellationToken) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME);
     http.max_buf_size(MONITOR_HEADER_BYTES_MAX).max_headers(HEADERS_MAX);

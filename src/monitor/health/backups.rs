@@ -15,7 +15,7 @@ pub struct BackupsReport {
 }
 
 impl BackupsReport {
-    /// `None`: the node runs an earlier release, or the key of this client is limited.
+    /// `None`: the node runs an earlier release, or this client's certificate is scoped.
     pub(super) fn parse(metrics: &str) -> Option<BackupsReport> {
         let machines = |state: &str| {
             let start = format!("keelfs_backup_{state}{{machine=\"");

@@ -5,6 +5,7 @@ use crate::net::NodeId;
 use crate::raft::CatchUp;
 use crate::text::size;
 
+/// The progress of a member, from its own metrics or the leader's. `None`: it lacks little or nothing.
 pub fn parse(metrics: &str, member: NodeId) -> Option<CatchUp> {
     let number = |part| Some(value(metrics, &format!("keelfs_catch_up_{part}{{member=\"{member}\"}}"))? as u64);
     Some(CatchUp {

@@ -1,4 +1,4 @@
-//! The mounts by their machines, and who changes what.
+//! The clients of the cluster: on which machines they run, with which release, and who changes what.
 
 use super::problem::Problem;
 use super::report::NodeReport;
@@ -7,7 +7,7 @@ use crate::text::printable;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Mounts tell their release since this one.
+/// Shown as the release of a mount that is too old to report its release.
 const BEFORE_PROFILES: &str = "before 0.7.0";
 
 /// A mount, or another client that has just made changes. All texts are printable.
@@ -17,7 +17,7 @@ pub struct ClientReport {
     pub machine: String,
     /// `mount /srv/shared`, or the name of a program.
     pub purpose: String,
-    /// Only of mounts.
+    /// The release and the mount options. Only mounts report them.
     pub release: Option<String>,
     pub options: Option<String>,
     #[serde(flatten)]
@@ -42,35 +42,36 @@ pub struct ChangeRates {
 }
 
 impl ChangeRates {
+    /// The rates of a load that was measured for `ns` nanoseconds.
     fn of(load: Load, ns: u64) -> ChangeRates {
         let seconds = ns.max(1) as f64 / 1e9;
         ChangeRates { changes_per_second: load.changes as f64 / seconds, bytes_per_second: load.bytes as f64 / seconds }
     }
 }
 
-/// The busiest one first.
+/// A report for each client, the busiest one first.
 pub fn clients(activity: &Activity) -> Vec<ClientReport> {
-    let report = |ClientActivity { session, label, kind, load }: &ClientActivity| {
-        let (machine, purpose) = parts_of(label);
-        let (release, options) = match kind {
-            ClientKind::Mount(mount) => (Some(&*mount.release), Some(&*mount.options)),
-            ClientKind::OldMount => (Some(BEFORE_PROFILES), None),
-            ClientKind::UnknownMount | ClientKind::Other => (None, None),
-        };
-        let [release, options] = [release, options].map(|text| text.map(|text| printable(text.as_bytes())));
-        ClientReport {
-            session: session.0,
-            machine,
-            purpose,
-            release,
-            options,
-            rates: ChangeRates::of(*load, activity.ns),
-        }
-    };
-    activity.clients.iter().map(report).collect()
+    activity.clients.iter().map(|client| client_report(client, activity.ns)).collect()
 }
 
-/// The busiest one first.
+fn client_report(ClientActivity { session, label, kind, load }: &ClientActivity, ns: u64) -> ClientReport {
+    let (machine, purpose) = parts_of(label);
+    let (release, options) = match kind {
+        ClientKind::Mount(mount) => (Some(&*mount.release), Some(&*mount.options)),
+        ClientKind::OldMount => (Some(BEFORE_PROFILES), None),
+        ClientKind::UnknownMount | ClientKind::Other => (None, None),
+    };
+    ClientReport {
+        session: session.0,
+        machine,
+        purpose,
+        release: release.map(|text| printable(text.as_bytes())),
+        options: options.map(|text| printable(text.as_bytes())),
+        rates: ChangeRates::of(*load, ns),
+    }
+}
+
+/// A report for each busy path, the busiest one first.
 pub fn paths(activity: &Activity) -> Vec<PathReport> {
     let reports = activity.paths.iter().map(|busy| {
         let client = activity.clients.iter().find(|client| client.session == busy.session);
@@ -91,7 +92,7 @@ pub fn parts_of(label: &str) -> (String, String) {
     }
 }
 
-/// A mount keeps its program when its machine is upgraded.
+/// Mounts that run an older release than the newest node. A mount keeps its program when its machine is upgraded.
 pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Problem> {
     let newest = nodes.iter().filter_map(|node| numbers(node.version.as_deref()?)).max()?;
     let is_old =
@@ -103,10 +104,11 @@ pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Prob
     (!machines.is_empty()).then(|| Problem::notice("old-mounts", what, advice))
 }
 
-/// Of `0.7.0`, also with a commit after it.
+/// The three numbers of a release such as `0.7.0`, also with a commit after it.
 fn numbers(release: &str) -> Option<[u64; 3]> {
-    let mut parts = release.split(|sign: char| !sign.is_ascii_digit()).map(|digits| digits.parse().ok());
-    Some([parts.next()??, parts.next()??, parts.next()??])
+    let mut parts = release.split(|sign: char| !sign.is_ascii_digit());
+    let mut next_number = || parts.next()?.parse().ok();
+    Some([next_number()?, next_number()?, next_number()?])
 }
 
 #[cfg(test)]

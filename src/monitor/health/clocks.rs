@@ -4,6 +4,7 @@ use super::clock_offset::ClockOffset;
 use super::problem::Problem;
 use super::report::NodeReport;
 use crate::fs::CLOCK_SKEW_NS_MAX;
+use crate::net::NodeId;
 use std::time::Duration;
 
 /// Two nodes that are both within this limit keep the order of file times.
@@ -13,15 +14,23 @@ pub const CLOCK_ADVICE: &str = "synchronise the clocks of all machines, with chr
 
 /// The nodes with a wrong clock. If several nodes agree and none of them with this machine, this machine is named.
 pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
-    let warning = |node, what| Problem { node, ..Problem::warning("wrong-clock", what, CLOCK_ADVICE) };
-    let mut clocks: Vec<_> = reports.iter().filter_map(|report| Some((report.id, report.clock?))).collect();
-    if let [(_, first), _, ..] = clocks[..]
-        && clocks.iter().all(|(_, clock)| clock.exceeds(OFFSET_MAX) && !clock.relative_to(first).exceeds(OFFSET_MAX))
-    {
-        let own = ClockOffset { ahead_ms: -first.ahead_ms, ..first };
-        return vec![warning(None, format!("the clock of this machine is {own} those of all nodes"))];
+    let clocks: Vec<_> = reports.iter().filter_map(|report| Some((report.id, report.clock?))).collect();
+    if let Some(common) = common_offset(&clocks) {
+        let own = ClockOffset { ahead_ms: -common.ahead_ms, ..common };
+        return vec![wrong_clock(format!("the clock of this machine is {own} those of all nodes"))];
     }
-    clocks.retain(|(_, clock)| clock.exceeds(OFFSET_MAX));
-    let named = |(node, clock)| warning(Some(node), format!("its clock is {clock} that of this machine"));
-    clocks.into_iter().map(named).collect()
+    let wrong = clocks.into_iter().filter(|(_, clock)| clock.exceeds(OFFSET_MAX));
+    wrong.map(|(node, clock)| wrong_clock(format!("its clock is {clock} that of this machine")).at(node)).collect()
+}
+
+/// If there are several nodes, and all are wrong by about the same offset: that offset.
+fn common_offset(clocks: &[(NodeId, ClockOffset)]) -> Option<ClockOffset> {
+    let [(_, first), _, ..] = *clocks else { return None };
+    let are_all_wrong = clocks.iter().all(|(_, clock)| clock.exceeds(OFFSET_MAX));
+    let do_all_agree = clocks.iter().all(|(_, clock)| !clock.relative_to(first).exceeds(OFFSET_MAX));
+    (are_all_wrong && do_all_agree).then_some(first)
+}
+
+fn wrong_clock(what: String) -> Problem {
+    Problem::warning("wrong-clock", what, CLOCK_ADVICE)
 }

@@ -7,9 +7,10 @@ use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A program that does not come back has a warning of its own.
+/// How long a restart is reported. That can be short, because a program that does not come back has a warning of its own.
 const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
+/// What a mount has done to one program after a loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct IncidentReport {
     /// The machine, the process and the mount point.
@@ -27,13 +28,18 @@ pub struct IncidentReport {
 
 impl From<&Incident> for IncidentReport {
     fn from(incident: &Incident) -> IncidentReport {
-        let name = &incident.program.name;
-        let stranded = incident.is_stranded().then(|| name.split_once("; ").unwrap_or((name, "restart it")));
+        let name = incident.program.name.as_str();
+        // The mount stores the advice for a stranded program in the same text as its name.
+        let (program, advice) = match name.split_once("; ") {
+            _ if !incident.is_stranded() => (name, None),
+            Some((program, advice)) => (program, Some(advice)),
+            None => (name, Some("restart it")),
+        };
         IncidentReport {
             client: incident.label.clone(),
             seconds: seconds_of(incident.time),
-            program: stranded.map_or(&**name, |(what, _)| what).into(),
-            advice: stranded.map(|(_, advice)| advice.into()),
+            program: program.into(),
+            advice: advice.map(String::from),
             harm: incident.program.harm.describe(),
             restarted: incident.is_restarted,
         }
@@ -42,13 +48,16 @@ impl From<&Incident> for IncidentReport {
 
 /// One problem for all programs that have met the same fate together.
 pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
-    let have_same_fate = |a: &IncidentReport, b: &IncidentReport| {
-        a.advice.is_none() && (&a.client, a.seconds, a.harm, a.restarted) == (&b.client, b.seconds, b.harm, b.restarted)
-    };
     incidents.chunk_by(have_same_fate).filter_map(|group| problem(group, now)).collect()
 }
 
-/// `None`: it is too long ago.
+/// A stranded program is always reported alone, because it has its own advice.
+fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
+    let is_same_event = a.client == b.client && a.seconds == b.seconds && a.harm == b.harm;
+    a.advice.is_none() && is_same_event && a.restarted == b.restarted
+}
+
+/// `None`: the programs were restarted too long ago.
 fn problem(group: &[IncidentReport], now: SystemTime) -> Option<Problem> {
     let IncidentReport { client, seconds, harm, restarted, advice, .. } = group.first()?;
     let client = printable(client.as_bytes());

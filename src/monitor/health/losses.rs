@@ -30,7 +30,7 @@ pub struct LossReport {
     pub refusal: Option<String>,
 }
 
-/// Since 1970, within the times that can be shown.
+/// The seconds since 1970, limited to the times that can be shown.
 pub fn seconds_of(time: Timestamp) -> u64 {
     time.seconds.clamp(0, SECONDS_MAX) as u64
 }
@@ -55,7 +55,7 @@ impl LossReport {
         UNIX_EPOCH + Duration::from_secs(self.seconds)
     }
 
-    /// `None`: it is too long ago.
+    /// `None`: the loss is too long ago.
     pub fn problem(&self, now: SystemTime) -> Option<Problem> {
         let severity = match now.duration_since(self.time()) {
             _ if self.pending => Severity::Warning,
@@ -66,13 +66,17 @@ impl LossReport {
             Ok(age) if age < NOTICE_TIME => Severity::Notice,
             _ => return None,
         };
-        let advice = match self.pending {
-            true => "they are lost unless it returns within ten minutes, and before another client needs these files",
-            false => {
-                "check these files, and restart the programs that have changed them. After an hour, this is only a notice"
-            }
+        let (name, advice) = if self.pending {
+            (
+                "changes-unsent",
+                "they are lost unless it returns within ten minutes, and before another client needs these files",
+            )
+        } else {
+            (
+                "changes-lost",
+                "check these files, and restart the programs that have changed them. After an hour, this is only a notice",
+            )
         };
-        let name = if self.pending { "changes-unsent" } else { "changes-lost" };
         Some(Problem { severity, ..Problem::warning(name, self.to_string(), advice) })
     }
 }

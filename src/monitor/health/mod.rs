@@ -1,13 +1,17 @@
 //! The state of a cluster, and what it means for its operator. `keelfs status`, `keelfs top`, `keelfs doctor` and the
 //! status page all show the same [`Overview`].
 //!
+//! The caller asks each node for its status and its metrics, and makes a [`NodeReport`] of them. Pure functions then find
+//! the [`Problem`]s in all reports, and the worst problem gives the verdict. For example, node 3 does not respond. Its
+//! report has only an error, which is the warning `node-down`, and so the cluster "needs attention".
+//!
 //! | file | contents |
 //! |---|---|
-//! | `report` | what each node says about itself |
+//! | `report`, `gather` | what each node says about itself, and asking all nodes for that |
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `nodes` | nodes that are down, full, behind or damaged |
-//! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
+//! | `setup` | nodes that accept other certificates than the rest, have one that expires, or hold the format back |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
 //! | `snapshots` | the snapshots of the tree |
 //! | `backups` | nightly backups that have failed, or are overdue |
@@ -28,6 +32,7 @@ mod catching_up;
 pub mod clients;
 mod clock_offset;
 mod clocks;
+mod gather;
 mod incidents;
 mod losses;
 pub(crate) mod mount_options;
@@ -46,13 +51,14 @@ mod work;
 
 pub use clock_offset::ClockOffset;
 pub use clocks::{CLOCK_ADVICE, of_clocks};
+pub use gather::{gather, gather_members};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
 pub use nodes::{damage, in_files, of_nodes};
 pub use problem::{Problem, Severity, State};
 pub use problems::{of_backups, of_losses, of_snapshots, problems, summary};
 pub use readiness::Readiness;
-pub use report::{KeysReport, NodeReport, gather, gather_members, leader, with_lags};
+pub use report::{KeysReport, NodeReport, leader, with_lags};
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, Storage, Watch};

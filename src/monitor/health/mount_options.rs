@@ -25,14 +25,16 @@ fn has(options: &str, wanted: &str) -> bool {
     options.split(',').any(|option| option == wanted || option.split('=').next() == Some(wanted))
 }
 
-/// Mounts do not report `--containers`, but `restart` beside `write-behind` is its sign.
+/// The command that adds the lacking options. Mounts do not report `--containers`, but `restart` beside `write-behind`
+/// is its sign.
 pub(crate) fn adding_command(lacking: &[&str], others: &str) -> String {
     let lacks_containers = lacking.contains(&"restart") && has(others, "write-behind");
     let flag = if lacks_containers { "--containers".into() } else { format!("-o {}", lacking.join(",")) };
     format!("keelfs setup {flag} && keelfs remount")
 }
 
-/// The mounts of one machine count together, because a second mount usually differs on purpose.
+/// The machines whose mounts lack an option that others have. The mounts of one machine count together, because a second
+/// mount usually differs on purpose.
 pub(super) fn differing(clients: &[ClientReport]) -> Option<Problem> {
     let mut machines: BTreeMap<&str, String> = BTreeMap::new();
     for client in clients {

@@ -29,7 +29,7 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems
 }
 
-/// Nodes on loopback share one machine, such as a laptop.
+/// Whether the node belongs to a trial cluster. Nodes on loopback share one machine, such as a laptop.
 fn is_trial(report: &NodeReport) -> bool {
     report.host.starts_with("127.0.0.1:")
 }
@@ -111,8 +111,9 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     // Earlier releases do not tell the size of their disk.
     let disk = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
     let ample = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
-    // On a tiny disk, the rest of the last segment would be more than this share.
-    if free < ample && (free as f64) < FREE_SHARE_MIN * disk.max(LOW_BYTES) as f64 {
+    // A tiny disk counts as one of `LOW_BYTES`: the rest of its last segment alone would be more than its share.
+    let free_min = FREE_SHARE_MIN * disk.max(LOW_BYTES) as f64;
+    if free < ample && (free as f64) < free_min {
         let of_all = report.disk_bytes.map(|bytes| format!(" of {}", size(bytes))).unwrap_or_default();
         let what = format!("its disk has only {}{of_all} free", size(free));
         return Some(Problem::warning("disk-fills-up", what, advice));
@@ -122,8 +123,10 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
 
 /// A witness that keeps data for an absent node. This becomes a warning at half of its space.
 fn of_witness(report: &NodeReport) -> Option<Problem> {
-    let (witness, free) = (report.witness.as_ref()?, report.free_bytes?);
-    let (burden, absent) = (witness.burden()?, witness.kept_for.first()?);
+    let witness = report.witness.as_ref()?;
+    let free = report.free_bytes?;
+    let burden = witness.burden()?;
+    let absent = witness.kept_for.first()?;
     if free >= LOW_BYTES.max(witness.kept_bytes?) {
         let what = format!("this witness {burden}, and has {} free", size(free));
         let advice = format!("that space is freed when node {absent} has caught up");
@@ -153,13 +156,19 @@ fn of_mount(report: &NodeReport) -> Option<Problem> {
 
 /// Damage that the node itself has found.
 pub fn damage(report: &NodeReport) -> Vec<Problem> {
-    let compared = report.compared.iter().filter(|compared| !compared.differ.is_empty());
-    let differ = compared.map(|compared| {
+    let mut problems = Vec::new();
+    if let Some(compared) = &report.compared
+        && !compared.differ.is_empty()
+    {
         let what = format!("its state after entry {} differs from that of {:?}", compared.index, compared.differ);
-        Problem::warning("state-differs", what, "compare all nodes with `keelfs check`")
-    });
-    let damaged = report.scrub.iter().filter(|scrub| scrub.damaged > 0).map(of_scrub);
-    differ.chain(damaged).map(|problem| problem.at(report.id)).collect()
+        problems.push(Problem::warning("state-differs", what, "compare all nodes with `keelfs check`").at(report.id));
+    }
+    if let Some(scrub) = &report.scrub
+        && scrub.damaged > 0
+    {
+        problems.push(of_scrub(scrub).at(report.id));
+    }
+    problems
 }
 
 /// Repaired damage counts too, because it is often the first sign of a failing disk.

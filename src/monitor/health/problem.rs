@@ -73,11 +73,12 @@ impl Problem {
         Problem { severity: Severity::Notice, ..Problem::warning(name, what, advice) }
     }
 
+    /// The same problem, as that of one node.
     pub(crate) fn at(self, node: NodeId) -> Problem {
         Problem { node: Some(node), ..self }
     }
 
-    /// As it is displayed, with this label for its node.
+    /// The problem as one line. `label` may give a better name for its node than `node 3`.
     pub fn with_label(&self, label: impl Fn(NodeId) -> Option<String>) -> String {
         match self.node.and_then(label) {
             Some(label) => format!("{label}: {}; {}", self.what, self.advice),

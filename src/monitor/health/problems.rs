@@ -18,7 +18,7 @@ use std::time::SystemTime;
 
 /// Quotas and the table of sessions need attention if a larger share is used.
 const USED_SHARE_MAX: f64 = 0.9;
-/// With less than this, writes may already be refused, because those in flight count too.
+/// With less free space than this, a node may already refuse writes, because those in flight count too.
 const REFUSING_BYTES: u64 = 64 << 20;
 
 /// All problems, the worst ones first.
@@ -76,7 +76,9 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
 
 /// How many more nodes may fail. `None`: no leader responds.
 pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
-    leader(reports).and(roster.failure_tolerance())?;
+    if leader(reports).is_none() || roster.failure_tolerance().is_none() {
+        return None;
+    }
     Some(Readiness::of(reports, roster).may_fail())
 }
 
@@ -90,22 +92,30 @@ pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
 /// How safe the cluster is, and how much can still be stored.
 pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     let verdict = State::of(&problems(reports, roster)).verdict();
-    let mut parts = vec![verdict.to_string()];
-    parts.extend(may_fail(reports, roster).map(|may_fail| match may_fail {
+    let parts = [
+        Some(verdict.to_string()),
+        tolerance(reports, roster),
+        free_bytes(reports, roster).map(|bytes| format!("{} free", size(bytes))),
+        format(reports).map(|format| format!("format {format}")),
+        newest(reports, |report| &report.tree_snapshots).and_then(|snapshots| snapshots.summary()),
+        stored(reports),
+        newest(reports, |report| &report.backups).map(|backups| backups.summary()),
+    ];
+    let known_parts: Vec<String> = parts.into_iter().flatten().collect();
+    known_parts.join("; ")
+}
+
+/// How many more nodes may fail, in words.
+fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<String> {
+    Some(match may_fail(reports, roster)? {
         0 if !Readiness::of(reports, roster).has_majority() => "no majority can store new data".into(),
         0 => "the next failure of a node stops the cluster".into(),
         1 => "1 more node may fail".into(),
         more => format!("{more} more nodes may fail"),
-    }));
-    parts.extend(free_bytes(reports, roster).map(|bytes| format!("{} free", size(bytes))));
-    parts.extend(format(reports).map(|format| format!("format {format}")));
-    parts.extend(newest(reports, |report| &report.tree_snapshots).and_then(|snapshots| snapshots.summary()));
-    parts.extend(stored(reports));
-    parts.extend(newest(reports, |report| &report.backups).map(|backups| backups.summary()));
-    parts.join("; ")
+    })
 }
 
-/// What the files take on the leader.
+/// How much disk space the files take on the leader, in words.
 fn stored(reports: &[NodeReport]) -> Option<String> {
     let node = reports.iter().find(|report| Some(report.id) == leader(reports) && report.witness.is_none())?;
     let extents = match node.extents? {
@@ -131,7 +141,8 @@ fn majority(roster: &Roster) -> usize {
 /// Why nothing can be read or changed now.
 fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let up = voters(reports, roster).filter(|node| node.responds()).count();
-    let (all, majority) = (voter_count(roster), majority(roster));
+    let all = voter_count(roster);
+    let majority = majority(roster);
     if up < majority {
         return Some(Problem::critical(
             "no-majority",
@@ -175,8 +186,9 @@ fn no_spare(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
 fn mixed_versions(reports: &[NodeReport]) -> Option<Problem> {
     let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for report in reports {
-        let nodes = report.version.as_deref().map(|version| versions.entry(version).or_default());
-        nodes.into_iter().for_each(|nodes| nodes.push(report.id.to_string()));
+        if let Some(version) = &report.version {
+            versions.entry(version).or_default().push(report.id.to_string());
+        }
     }
     let list = versions.iter().map(|(version, nodes)| format!("{version} on node {}", nodes.join(", ")));
     let what = format!("the nodes run different versions: {}", list.collect::<Vec<_>>().join("; "));

@@ -7,7 +7,7 @@
 
 use super::report::NodeReport;
 use crate::net::NodeId;
-use crate::raft::Roster;
+use crate::raft::{Roster, RosterEntry};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,20 +22,11 @@ impl Readiness {
         let mut readiness = Readiness::default();
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.voter) {
             let report = reports.iter().find(|report| report.id == node);
-            let fault = match report.filter(|report| report.responds() && entry.answers != Some(false)) {
-                None => "does not respond: start it, or if it is lost, replace it",
-                Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
-                Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",
-                Some(report) if report.data_missing.is_some() => "may not start again: see `keelfs status`",
-                Some(report) if report.disk_unusable.is_some() => "cannot use its disk: see `keelfs status`",
-                Some(report) if report.storage_full == Some(true) => "is full: free space on its disk",
-                Some(report) if report.is_behind() => "is behind the leader: let it catch up",
-                Some(_) => {
-                    readiness.ready.insert(node);
-                    continue;
-                }
-            };
-            readiness.unready.insert(node, fault);
+            if let Some(fault) = fault_of(report, entry) {
+                readiness.unready.insert(node, fault);
+            } else {
+                readiness.ready.insert(node);
+            }
         }
         readiness
     }
@@ -62,4 +53,20 @@ impl Readiness {
     pub fn faults(&self) -> String {
         self.unready.iter().map(|(node, fault)| format!("; node {node} {fault}")).collect()
     }
+}
+
+/// Why a voter is not ready, and what to do. `None`: it is ready.
+fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static str> {
+    let is_cut_off = entry.answers == Some(false);
+    let fault = match report.filter(|report| report.responds() && !is_cut_off) {
+        None => "does not respond: start it, or if it is lost, replace it",
+        Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
+        Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",
+        Some(report) if report.data_missing.is_some() => "may not start again: see `keelfs status`",
+        Some(report) if report.disk_unusable.is_some() => "cannot use its disk: see `keelfs status`",
+        Some(report) if report.storage_full == Some(true) => "is full: free space on its disk",
+        Some(report) if report.is_behind() => "is behind the leader: let it catch up",
+        Some(_) => return None,
+    };
+    Some(fault)
 }

@@ -1,4 +1,4 @@
-//! What each node says about itself.
+//! What each node says about itself: the input of all problems, and the JSON of `keelfs status`.
 
 use super::backups::BackupsReport;
 use super::catching_up;
@@ -6,27 +6,20 @@ use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
 use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
-use super::witnesses::{WitnessReport, is_witness};
+use super::witnesses::WitnessReport;
 use super::work::value;
 use crate::monitor::metrics::{CRASHES, DATA_MISSING, DISK_UNUSABLE, MOUNT_DOWN};
-use crate::net::{NetError, NodeAddress, NodeId};
-use crate::proxy::{Client as ClusterClient, NodeStatus};
-use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
-use futures_util::future::join_all;
+use crate::net::{NodeAddress, NodeId};
+use crate::proxy::NodeStatus;
+use crate::raft::{CatchUp, Comparison, ScrubStatus};
 use serde::Serialize;
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 pub type KeysReport = crate::net::keys::Summary;
 
-/// How long a node may take to report its status.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that lacks fewer entries than this may only be a moment behind.
 const LAG_ENTRIES: u64 = 5000;
-/// A running node counts as cut off if the leader has not heard it for so long.
-const CUT_OFF_SECONDS: u64 = 5;
 
 /// The report of one node. Fields that the node did not report are null.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -34,13 +27,13 @@ pub struct NodeReport {
     pub id: NodeId,
     /// 0.0.0.0:0 if the name of the machine does not resolve.
     pub address: SocketAddr,
-    /// The same as the members know it: with the name of the machine, if it has joined with one.
+    /// The address as the members know it: with the name of the machine, if the node has joined with one.
     pub host: String,
-    /// On the node's machine.
+    /// The id of the node's process on its machine.
     pub pid: Option<u32>,
     /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response; `deposed`: has not noticed its successor.
     pub role: String,
-    /// `None`: the node is a data node, or the key of this client is limited.
+    /// `None`: the node is a data node, or this client's certificate is scoped.
     pub witness: Option<WitnessReport>,
     pub term: Option<u64>,
     pub leader: Option<NodeId>,
@@ -50,20 +43,20 @@ pub struct NodeReport {
     pub lag: Option<u64>,
     /// Whether the leader counts on the node for the next change. `None`: no leader tells.
     pub ready: Option<bool>,
-    /// While it lacks much data.
+    /// The node's progress, while it lacks much data.
     pub catch_up: Option<CatchUp>,
     /// Number of the node's last start.
     pub incarnation: Option<u64>,
     /// How often in a row the node has ended without being stopped; 0 after it has run for an hour.
     pub crashes: Option<u64>,
-    /// Hexadecimal, at `applied`.
+    /// The hash of the state at `applied`, in hexadecimal.
     pub state_hash: Option<String>,
     /// Index of the newest metadata snapshot.
     pub snapshot: Option<u64>,
     /// Index up to which the Raft log was purged.
     pub purged: Option<u64>,
     pub log_bytes: Option<u64>,
-    /// The data of all files, and the number of its pieces.
+    /// The data of all files, and the number of their extents.
     pub file_bytes: Option<u64>,
     pub extents: Option<u64>,
     /// The last comparison of the replicas, and its result for this node.
@@ -90,27 +83,27 @@ pub struct NodeReport {
     pub lacks_metrics: bool,
     /// The version of the node's program.
     pub version: Option<String>,
-    /// On the node's machine.
+    /// The mount point beside the node.
     pub mount: Option<PathBuf>,
     /// Why that mount does not work.
     pub mount_failure: Option<String>,
     /// Why there is no response.
     pub error: Option<String>,
-    /// Of a node without a response: how long ago it has responded to the leader, if it ever has.
+    /// If the node does not respond: how long ago it has responded to the leader, if it ever has.
     pub down_seconds: Option<u64>,
     /// The format of the state, and the newest one that the node supports.
     pub format: Option<u32>,
     pub format_supported: Option<u32>,
-    /// Which keys the node accepts.
+    /// Which certificates the node accepts.
     pub keys: Option<KeysReport>,
-    /// When the keys of the node expire, and when the next invited ones in use do, since 1970.
+    /// When the node's certificate expires, and when the next one in use does that an invitation has issued; since 1970.
     pub keys_expiry_seconds: Option<u64>,
     pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
     pub backups: Option<BackupsReport>,
-    /// Compared with the clock of the machine that has asked.
+    /// The node's clock, compared with that of the machine that has asked.
     pub clock: Option<ClockOffset>,
-    /// Of mounts with write-behind, oldest first.
+    /// The changes that mounts with write-behind have lost, oldest first.
     pub losses: Vec<LossReport>,
     /// The programs that mounts refuse, or have restarted. Oldest first.
     pub incidents: Vec<IncidentReport>,
@@ -138,6 +131,7 @@ impl NodeReport {
         if self.witness.is_some() { format!("{} (witness)", self.role) } else { self.role.clone() }
     }
 
+    /// The part of a report that the node's status gives. `Err`: why the node has not responded.
     pub fn of(id: NodeId, address: SocketAddr, response: Result<NodeStatus, String>) -> NodeReport {
         let (status, error) = match response {
             // Another node uses this address now.
@@ -146,14 +140,14 @@ impl NodeReport {
             Err(why) => (None, Some(why)),
         };
         let replica = status.as_ref().map(|status| &status.replica);
-        // A client with a key for one directory gets zeros for the rest.
-        let whole = status.as_ref().filter(|status| status.pid != 0);
-        let stored = whole.map(|status| &status.replica);
+        // A client whose certificate is scoped to one directory gets zeros in most fields, such as the process id.
+        let complete = status.as_ref().filter(|status| status.pid != 0);
+        let stored = complete.map(|status| &status.replica);
         NodeReport {
             id,
             address,
             host: address.to_string(),
-            pid: whole.map(|status| status.pid),
+            pid: complete.map(|status| status.pid),
             role: replica.map_or("down", |r| &r.role).to_lowercase(),
             term: replica.map(|r| r.term),
             leader: replica.and_then(|r| r.leader),
@@ -165,7 +159,7 @@ impl NodeReport {
             file_bytes: None,
             extents: None,
             catch_up: None,
-            incarnation: whole.map(|status| status.incarnation),
+            incarnation: complete.map(|status| status.incarnation),
             state_hash: stored.map(|r| r.state_hash.clone()),
             snapshot: stored.map(|r| r.snapshot),
             purged: stored.map(|r| r.purged),
@@ -205,15 +199,6 @@ impl NodeReport {
     /// Add what only the metrics of the node tell. Its status has a fixed form, which all releases decode.
     pub fn with_metrics(self, metrics: &str) -> NodeReport {
         let number = |name: &str| value(metrics, name).map(|value| value as u64);
-        let keys = || {
-            Some(KeysReport {
-                authorities: number("keelfs_keys_authorities")?,
-                authorities_hash: number("keelfs_keys_authorities_hash")?,
-                revoked: number("keelfs_keys_revoked")?,
-                revoked_hash: number("keelfs_keys_revoked_hash")?,
-                reload_failed: number("keelfs_keys_reload_failed")? > 0,
-            })
-        };
         let format = |name| number(name).map(|format| format as u32);
         NodeReport {
             mount_failure: reason(metrics, MOUNT_DOWN),
@@ -222,7 +207,7 @@ impl NodeReport {
             disk_unusable: reason(metrics, DISK_UNUSABLE),
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
-            keys: keys(),
+            keys: keys_report(metrics),
             witness: WitnessReport::parse(metrics),
             keys_expiry_seconds: number("keelfs_keys_expiry_timestamp_seconds"),
             invited_expiry_seconds: number("keelfs_keys_invited_expiry_timestamp_seconds"),
@@ -262,127 +247,23 @@ impl NodeReport {
     }
 }
 
+/// `None`: the node has no certificate, or runs an earlier release.
+fn keys_report(metrics: &str) -> Option<KeysReport> {
+    let number = |name| value(metrics, name).map(|value| value as u64);
+    Some(KeysReport {
+        authorities: number("keelfs_keys_authorities")?,
+        authorities_hash: number("keelfs_keys_authorities_hash")?,
+        revoked: number("keelfs_keys_revoked")?,
+        revoked_hash: number("keelfs_keys_revoked_hash")?,
+        reload_failed: number("keelfs_keys_reload_failed")? > 0,
+    })
+}
+
 /// The reason of a metric that has a value only during a fault.
 fn reason(metrics: &str, name: &str) -> Option<String> {
     let start = format!("{name}{{reason=\"");
     let reason = metrics.lines().find_map(|line| line.strip_prefix(&start)?.strip_suffix("\"} 1"));
     reason.map(String::from)
-}
-
-/// Get the status of all these nodes at the same time.
-pub async fn gather(client: &ClusterClient, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
-    gather_with_metrics(client, nodes).await.0
-}
-
-/// A report for each member, and their metrics. A member without an address counts as down: the name of a dead machine
-/// often disappears with it.
-pub async fn gather_members(
-    client: &ClusterClient,
-    roster: &Roster,
-    addresses: BTreeMap<NodeId, SocketAddr>,
-) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
-    let (found, metrics) = gather_with_metrics(client, addresses).await;
-    let mut reports = Vec::new();
-    for (&id, entry) in &roster.nodes {
-        let host = entry.member.address.clone();
-        let report = found.iter().find(|report| report.id == id).cloned().unwrap_or_else(|| {
-            let why = format!("cannot look up {host} in DNS or /etc/hosts");
-            NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why))
-        });
-        let is_listed = metrics.values().any(|metrics| is_witness(metrics, id));
-        let witness = report.witness.clone().or(is_listed.then(WitnessReport::default));
-        reports.push(NodeReport { host, witness, ..report });
-    }
-    let of_leader = leader(&reports).and_then(|leader| metrics.get(&leader));
-    let missed = missed_data_nodes(&reports, roster, of_leader.map_or("", String::as_str));
-    for witness in reports.iter_mut().filter_map(|report| report.witness.as_mut()) {
-        witness.kept_for.clone_from(&missed);
-    }
-    (reports, metrics)
-}
-
-/// The data nodes that store no new data now. Empty if the other data nodes are a majority of the voters.
-fn missed_data_nodes(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
-    let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
-    let keeps_up = |report: &&NodeReport| {
-        let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
-        let is_reached = is_heard || report.role == "leader" || leaders_metrics.is_empty();
-        is_reached && report.storage_full == Some(false) && !report.is_behind()
-    };
-    let (present, away): (Vec<_>, Vec<_>) = voters().filter(|report| report.witness.is_none()).partition(keeps_up);
-    if present.len() > voters().count() / 2 { Vec::new() } else { away.iter().map(|report| report.id).collect() }
-}
-
-/// How long ago a member has responded to the leader, if it ever has.
-fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
-    Some(value(leaders_metrics, &format!("keelfs_member_silent_seconds{{member=\"{member}\"}}"))? as u64)
-}
-
-/// The reports, and the metrics of the nodes that have some for this client.
-async fn gather_with_metrics(
-    client: &ClusterClient,
-    nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
-) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
-    let deadline = Instant::now() + NODE_TIMEOUT;
-    let answers = nodes.into_iter().map(async |(id, address)| {
-        let mut report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
-        let metrics = if report.responds() { client.metrics_of(id, address, deadline).await } else { None };
-        if report.responds() {
-            report.clock = ClockOffset::measure(client, address, deadline).await;
-        }
-        report.lacks_metrics = report.pid.is_some() && metrics.is_none();
-        // A query counts as a read, so it is made only if there is something to find.
-        let has_some = |series| metrics.as_deref().and_then(|metrics| value(metrics, series)) > Some(0.0);
-        if ["keelfs_fenced_programs", "keelfs_stranded_programs", "keelfs_restarted_programs"].into_iter().any(has_some)
-        {
-            let incidents = client.incidents_of(id, address, deadline).await.unwrap_or_default();
-            report.incidents = incidents.iter().map(IncidentReport::from).collect();
-        }
-        if has_some("keelfs_losses") {
-            let losses = client.losses_of(id, address, deadline).await.unwrap_or_default();
-            report.losses = losses.iter().map(LossReport::from).collect();
-        }
-        (report.with_metrics(metrics.as_deref().unwrap_or_default()), metrics.map(|metrics| (id, metrics)))
-    });
-    let (mut reports, metrics): (Vec<_>, Vec<_>) = join_all(answers).await.into_iter().unzip();
-    let metrics: BTreeMap<NodeId, String> = metrics.into_iter().flatten().collect();
-    let leader = leader(&reports);
-    let of_leader = leader.and_then(|leader| metrics.get(&leader)).map_or("", String::as_str);
-    for report in &mut reports {
-        let id = report.id;
-        let is_set = |text, name| Some(value(text, &format!("keelfs_member_{name}{{member=\"{id}\"}}"))? > 0.0);
-        report.ready = is_set(of_leader, "ready");
-        // A leader of an earlier release does not tell.
-        let by_itself = || is_set(metrics.get(&id)?, "shutting_down");
-        report.shutting_down = is_set(of_leader, "shutting_down").or_else(by_itself) == Some(true);
-        report.down_seconds = silent_seconds(of_leader, id).filter(|_| !report.responds());
-        report.catch_up = report.catch_up.or(catching_up::parse(of_leader, id));
-        // A node whose disk hangs cannot store the new term.
-        if report.role == "leader" && leader != Some(id) {
-            report.role = "deposed".into();
-        }
-    }
-    (with_lags(reports), metrics)
-}
-
-/// The node of this process answers through memory: it need not be able to connect to its own address.
-async fn status_of(
-    client: &ClusterClient,
-    id: NodeId,
-    address: SocketAddr,
-    deadline: Instant,
-) -> Result<NodeStatus, String> {
-    if client.node() == Some(id) {
-        client.status(deadline).await.map_err(|why| why.to_string())
-    } else {
-        client.status_of(address, deadline).await.map_err(|why| without_number(&why))
-    }
-}
-
-/// Without the number that `std::io::Error` appends.
-fn without_number(why: &NetError) -> String {
-    let text = why.to_string();
-    text.split(" (os error").next().unwrap_or_default().into()
 }
 
 /// Fill in how far each node lags behind the leader.
@@ -401,7 +282,7 @@ pub fn leader(reports: &[NodeReport]) -> Option<NodeId> {
     leaders.max_by_key(|report| report.term).map(|report| report.id)
 }
 
-/// A part of a report, from the node with the newest state among those that tell.
+/// A part of a report, from the node with the newest state among those that have reported that part.
 pub fn newest<T>(reports: &[NodeReport], part: fn(&NodeReport) -> &Option<T>) -> Option<&T> {
     let known = reports.iter().filter(|report| part(report).is_some());
     part(known.max_by_key(|report| report.applied)?).as_ref()

@@ -1,4 +1,4 @@
-//! What should be the same on all nodes: the keys that they accept, and the format of the state that they support.
+//! What should be the same on all nodes: the certificates that they accept, and the format of the state that they support.
 
 use super::problem::Problem;
 use super::report::{KeysReport, NodeReport};
@@ -9,51 +9,70 @@ use std::time::UNIX_EPOCH;
 
 pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     let keys: Vec<(NodeId, KeysReport)> = reports.iter().filter_map(|report| Some((report.id, report.keys?))).collect();
-    let authorities = groups(&keys, |keys| (keys.authorities, keys.authorities_hash)).map(|groups| {
+    let mut problems = Vec::new();
+    if let Some(groups) = groups(&keys, |keys| ListDigest { length: keys.authorities, hash: keys.authorities_hash }) {
         let what = format!("the nodes trust different CAs: {groups}");
-        Problem::warning(
-            "keys-differ",
-            what,
-            "copy the same ca.pem to all nodes, and run `systemctl reload keelfs` there",
-        )
-    });
-    let lists = groups(&keys, |keys| (keys.revoked, keys.revoked_hash)).map(|groups| {
+        let advice = "copy the same ca.pem to all nodes, and run `systemctl reload keelfs` there";
+        problems.push(Problem::warning("keys-differ", what, advice));
+    }
+    if let Some(groups) = groups(&keys, |keys| ListDigest { length: keys.revoked, hash: keys.revoked_hash }) {
         let what = format!("the nodes know different revoked certificates, so some of these still work: {groups}");
         let advice = "nodes learn them from each other within seconds. Before release 0.6.0 they do not: copy the \
                       CA's revoked.pem to those nodes, and run `systemctl reload keelfs` there";
-        Problem::warning("keys-differ", what, advice)
-    });
-    let refused = keys.iter().filter(|(_, keys)| keys.reload_failed).map(|(node, _)| {
-        let what = "it has refused its new certificate files, and uses the previous ones";
-        Problem::warning("keys-refused", what, "`systemctl status keelfs` on its machine gives the reason").at(*node)
-    });
-    authorities.into_iter().chain(lists).chain(refused).chain(expiring(reports)).chain(held_back(reports)).collect()
-}
-
-fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let warning = |node, keys: &str, expiry: Option<u64>, advice: &str| {
-        let seconds = expiry?.saturating_sub(now);
-        let what = format!("{keys} expires within {} days", seconds.div_ceil(86_400));
-        (seconds < EXPIRY_WARNING.as_secs()).then(|| Problem { node, ..Problem::warning("keys-expire", what, advice) })
-    };
-    let mut problems = Vec::new();
-    for report in reports {
-        let advice = "see --new-keys in `keelfs setup --help`";
-        problems.extend(warning(Some(report.id), "its certificate", report.keys_expiry_seconds, advice));
+        problems.push(Problem::warning("keys-differ", what, advice));
     }
-    let invited = reports.iter().filter_map(|report| report.invited_expiry_seconds).min();
-    let advice = "`keelfs invite --list` shows which. Give their machines new certificates, and revoke the old ones";
-    problems.extend(warning(None, "at least one issued certificate", invited, advice));
+    for (node, _) in keys.iter().filter(|(_, keys)| keys.reload_failed) {
+        let what = "it has refused its new certificate files, and uses the previous ones";
+        let advice = "`systemctl status keelfs` on its machine gives the reason";
+        problems.push(Problem::warning("keys-refused", what, advice).at(*node));
+    }
+    problems.extend(expiring(reports));
+    problems.extend(held_back(reports));
     problems
 }
 
-/// The nodes with each list, if there are several lists. `list`: its length, and its hash.
-fn groups(keys: &[(NodeId, KeysReport)], list: impl Fn(&KeysReport) -> (u64, u64)) -> Option<String> {
-    let mut groups: BTreeMap<(u64, u64), Vec<String>> = BTreeMap::new();
-    keys.iter().for_each(|(node, keys)| groups.entry(list(keys)).or_default().push(node.to_string()));
+/// The certificates that expire soon: those of the nodes, and those that invitations have issued.
+fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
+    let now_seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut problems = Vec::new();
+    for report in reports {
+        if let Some(days) = days_if_soon(report.keys_expiry_seconds, now_seconds) {
+            let what = format!("its certificate expires within {days} days");
+            let advice = "see --new-keys in `keelfs setup --help`";
+            problems.push(Problem::warning("keys-expire", what, advice).at(report.id));
+        }
+    }
+    let first_invited = reports.iter().filter_map(|report| report.invited_expiry_seconds).min();
+    if let Some(days) = days_if_soon(first_invited, now_seconds) {
+        let what = format!("at least one issued certificate expires within {days} days");
+        let advice =
+            "`keelfs invite --list` shows which. Give their machines new certificates, and revoke the old ones";
+        problems.push(Problem::warning("keys-expire", what, advice));
+    }
+    problems
+}
+
+/// The days until an expiry, if that is soon enough for a warning.
+fn days_if_soon(expiry_seconds: Option<u64>, now_seconds: u64) -> Option<u64> {
+    let seconds_left = expiry_seconds?.saturating_sub(now_seconds);
+    (seconds_left < EXPIRY_WARNING.as_secs()).then(|| seconds_left.div_ceil(86_400))
+}
+
+/// What a node reports about a list of certificates, so that the lists of all nodes can be compared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ListDigest {
+    length: u64,
+    hash: u64,
+}
+
+/// Which nodes have which list, as in `1 on node 1, 2; 2 on node 3`. `None`: all nodes have the same list.
+fn groups(keys: &[(NodeId, KeysReport)], digest_of: impl Fn(&KeysReport) -> ListDigest) -> Option<String> {
+    let mut groups: BTreeMap<ListDigest, Vec<String>> = BTreeMap::new();
+    for (node, report) in keys {
+        groups.entry(digest_of(report)).or_default().push(node.to_string());
+    }
     let shown: Vec<_> =
-        groups.iter().map(|((count, _), nodes)| format!("{count} on node {}", nodes.join(", "))).collect();
+        groups.iter().map(|(digest, nodes)| format!("{} on node {}", digest.length, nodes.join(", "))).collect();
     (groups.len() > 1).then(|| shown.join("; "))
 }
 
@@ -62,15 +81,21 @@ pub fn format(reports: &[NodeReport]) -> Option<u32> {
     reports.iter().filter_map(|report| report.format).max()
 }
 
+/// The nodes that keep the format of the state from rising.
 fn held_back(reports: &[NodeReport]) -> Option<Problem> {
-    let (format, newest) = (format(reports)?, reports.iter().filter_map(|report| report.format_supported).max()?);
-    let behind = reports.iter().filter(|report| report.format_supported < Some(newest));
-    let why = |report: &NodeReport| match &report.version {
-        Some(version) => format!("node {} (version {version})", report.name().unwrap_or(report.id.to_string())),
-        None => format!("node {} (down)", report.name().unwrap_or(report.id.to_string())),
-    };
-    let behind: Vec<String> = behind.map(why).collect();
+    let format = format(reports)?;
+    let newest = reports.iter().filter_map(|report| report.format_supported).max()?;
+    let behind: Vec<String> =
+        reports.iter().filter(|report| report.format_supported < Some(newest)).map(name_and_version).collect();
     let what = format!("the state has format {format} instead of {newest}, because of {}", behind.join(", "));
     let advice = "upgrade and start these nodes, or remove those that are lost: newer features wait until then";
     (format < newest && !behind.is_empty()).then(|| Problem::notice("old-format", what, advice))
+}
+
+fn name_and_version(report: &NodeReport) -> String {
+    let name = report.name().unwrap_or(report.id.to_string());
+    match &report.version {
+        Some(version) => format!("node {name} (version {version})"),
+        None => format!("node {name} (down)"),
+    }
 }

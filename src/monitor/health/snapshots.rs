@@ -11,12 +11,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotsReport {
     pub count: u64,
+    /// The name of the newest snapshot.
     pub newest: Option<String>,
-    /// Since 1970.
+    /// When the newest snapshot was taken, since 1970.
     pub newest_seconds: Option<u64>,
     pub disk_bytes: u64,
     pub memory_bytes: u64,
-    /// The names of those that no schedule has taken.
+    /// The names of the snapshots that no schedule has taken.
     pub manual: Vec<String>,
     pub schedules: Vec<String>,
     pub failing_schedules: Vec<String>,
@@ -63,7 +64,7 @@ impl SnapshotsReport {
         })
     }
 
-    /// `None`: there are none.
+    /// `None`: there is no snapshot.
     pub fn summary(&self) -> Option<String> {
         let count = if self.count == 1 { "1 snapshot keeps".into() } else { format!("{} snapshots keep", self.count) };
         Some(format!("{count} {}, the newest is {}", size(self.disk_bytes), self.newest.as_ref()?))

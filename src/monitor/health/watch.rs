@@ -1,12 +1,16 @@
-//! Looks at a cluster again and again.
+//! The overview of a whole cluster, once or again and again.
+//!
+//! `keelfs status` takes one sample. `keelfs top` and the status page take one every few seconds, and so can show more:
+//! two samples give rates, and the members of an earlier sample are still listed when no node responds any more.
 
 use super::backups::BackupsReport;
 use super::clients::{self, ClientReport, PathReport};
+use super::gather::gather_members;
 use super::mount_options;
 use super::problem::{Problem, State};
 use super::problems::{free_bytes, leaderless, may_fail, problems, summary};
 use super::readiness::Readiness;
-use super::report::{NodeReport, gather_members, leader, newest};
+use super::report::{NodeReport, leader, newest};
 use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work, value};
 use crate::fs::Activity;
@@ -21,7 +25,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How long the first node may take to name the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rates are those of the time since the last look, unless it was so long ago.
+/// Rates are computed since the last sample, unless that is longer ago than this.
 const RATES_MAX: Duration = Duration::from_secs(30);
 
 /// The cluster at one moment.
@@ -44,7 +48,7 @@ pub struct Overview {
     /// `None`: not known yet, or the nodes run an earlier release.
     pub rates: Option<Rates>,
     pub nodes: Vec<Member>,
-    /// All mounts, and the other clients that make changes. Empty without a leader, and for a limited key.
+    /// All mounts, and the other clients that make changes. Empty without a leader, and for a scoped certificate.
     pub clients: Vec<ClientReport>,
     /// Only [on request](Watch::with_paths), because not everybody may see all names.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -105,10 +109,10 @@ pub struct Member {
     pub rates: Option<Rates>,
 }
 
-/// Compares each look with the one before.
+/// Takes samples of a cluster, and compares each with the one before.
 pub struct Watch {
     client: ClusterClient,
-    /// Shown as long as no node responds.
+    /// The members at the last response of any node. They are shown for as long as no node responds.
     known: Option<Members>,
     last: Sample,
     /// Since when each node without a response is down.
@@ -178,9 +182,11 @@ impl Watch {
         Some(Members { roster, addresses })
     }
 
-    /// A new leader does not know since when a node is down. Then the first look that has missed the node counts.
+    /// Fill in since when each node is down. A new leader does not know that; then the first sample that has missed the
+    /// node counts.
     fn keep_down_times(&mut self, nodes: &mut [Member]) {
-        let (now, before) = (Instant::now(), std::mem::take(&mut self.down));
+        let now = Instant::now();
+        let before = std::mem::take(&mut self.down);
         for report in nodes.iter_mut().map(|node| &mut node.report).filter(|report| !report.responds()) {
             let by_leader = report.down_seconds.and_then(|seconds| now.checked_sub(Duration::from_secs(seconds)));
             let since = by_leader.or(before.get(&report.id).copied()).unwrap_or(now);
@@ -189,7 +195,7 @@ impl Watch {
         }
     }
 
-    /// The rates of each node since the last look.
+    /// The rates of each node since the last sample.
     fn rates(&mut self, metrics: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, Rates> {
         let work = metrics.iter().map(|(node, metrics)| (*node, Work::parse(metrics))).collect();
         let last = std::mem::replace(&mut self.last, Sample { at: Instant::now(), work });
@@ -218,9 +224,9 @@ fn overview(
     let state = State::of(&problems);
     let readiness = Readiness::of(&reports, roster);
     let leader = leader(&reports);
-    // Followers may be behind.
-    let of_tree = leader.and_then(|leader| metrics.get(&leader)).or_else(|| metrics.values().next());
-    let of_tree = |series| Some(value(of_tree?, series)? as u64);
+    // The size of the tree comes from the leader if possible, because followers may be behind.
+    let best_metrics = leader.and_then(|leader| metrics.get(&leader)).or_else(|| metrics.values().next());
+    let of_tree = |series| Some(value(best_metrics?, series)? as u64);
     let storage = Storage {
         files: of_tree("keelfs_files"),
         file_bytes: of_tree("keelfs_file_bytes"),
@@ -231,12 +237,6 @@ fn overview(
         total += rates;
         total
     });
-    let member = |report: NodeReport| {
-        let entry = roster.nodes.get(&report.id);
-        let name = entry.map(|entry| entry.member.name.clone()).unwrap_or_default();
-        let (voter, rates) = (entry.is_some_and(|entry| entry.voter), rates.get(&report.id).copied());
-        Member { unready: readiness.unready.contains_key(&report.id), report, name, voter, rates }
-    };
     Overview {
         time_ms: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
         summary: summary(&reports, roster),
@@ -248,9 +248,20 @@ fn overview(
         tree_snapshots: newest(&reports, |report| &report.tree_snapshots).cloned(),
         backups: newest(&reports, |report| &report.backups).cloned(),
         rates: total,
-        nodes: reports.into_iter().map(member).collect(),
+        nodes: reports.into_iter().map(|report| member(report, roster, &readiness, rates)).collect(),
         state,
         clients,
         paths: None,
+    }
+}
+
+fn member(report: NodeReport, roster: &Roster, readiness: &Readiness, rates: &BTreeMap<NodeId, Rates>) -> Member {
+    let entry = roster.nodes.get(&report.id);
+    Member {
+        name: entry.map(|entry| entry.member.name.clone()).unwrap_or_default(),
+        voter: entry.is_some_and(|entry| entry.voter),
+        unready: readiness.unready.contains_key(&report.id),
+        rates: rates.get(&report.id).copied(),
+        report,
     }
 }

@@ -18,6 +18,7 @@ pub struct Work {
     reads: Total,
 }
 
+/// The requests of one kind: their number, the time of their answers, and the data of files in them.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Total {
     count: f64,
@@ -37,20 +38,17 @@ pub struct Rate {
     pub per_second: f64,
     /// The average time of an answer, in milliseconds. `None`: there was none.
     pub milliseconds: Option<f64>,
-    /// Of the data of files.
+    /// The data of files in the requests and their answers.
     pub bytes_per_second: f64,
 }
 
 impl Work {
     /// From metrics in the text format of Prometheus.
     pub fn parse(metrics: &str) -> Work {
-        let total = |types: &[&str], bytes| {
-            let sum = |part| {
-                types.iter().filter_map(move |of| value(metrics, &format!("{DURATION}_{part}{{type=\"{of}\"}}")))
-            };
-            Total { count: sum("count").sum(), seconds: sum("sum").sum(), bytes: value(metrics, bytes).unwrap_or(0.0) }
-        };
-        Work { changes: total(&CHANGES, "keelfs_written_bytes_total"), reads: total(&READS, "keelfs_read_bytes_total") }
+        Work {
+            changes: Total::parse(metrics, &CHANGES, "keelfs_written_bytes"),
+            reads: Total::parse(metrics, &READS, "keelfs_read_bytes"),
+        }
     }
 
     /// The rates since an earlier sample. `None`: the node has restarted meanwhile.
@@ -63,12 +61,27 @@ impl Work {
 }
 
 impl Total {
+    /// The sum over these types of requests. `bytes_counter` names the metric with their data.
+    fn parse(metrics: &str, types: &[&str], bytes_counter: &str) -> Total {
+        let sum_of = |suffix| {
+            let series = types.iter().map(|name| format!("{DURATION}_{suffix}{{type=\"{name}\"}}"));
+            series.filter_map(|series| value(metrics, &series)).sum()
+        };
+        let bytes = value(metrics, &format!("{bytes_counter}_total")).unwrap_or(0.0);
+        Total { count: sum_of("count"), seconds: sum_of("sum"), bytes }
+    }
+
+    /// `None`: the count has fallen, so the node has restarted.
     fn since(&self, earlier: &Total, elapsed: Duration) -> Option<Rate> {
-        let (count, seconds) = (self.count - earlier.count, self.seconds - earlier.seconds);
-        let milliseconds = (count > 0.0).then_some(1000.0 * seconds / count);
-        let (per_second, bytes_per_second) =
-            (count / elapsed.as_secs_f64(), (self.bytes - earlier.bytes) / elapsed.as_secs_f64());
-        (count >= 0.0).then_some(Rate { per_second, milliseconds, bytes_per_second })
+        let count = self.count - earlier.count;
+        let seconds = self.seconds - earlier.seconds;
+        let bytes = self.bytes - earlier.bytes;
+        let rate = Rate {
+            per_second: count / elapsed.as_secs_f64(),
+            milliseconds: (count > 0.0).then_some(1000.0 * seconds / count),
+            bytes_per_second: bytes / elapsed.as_secs_f64(),
+        };
+        (count >= 0.0).then_some(rate)
     }
 }
 
@@ -81,10 +94,12 @@ impl AddAssign for Rates {
 
 impl AddAssign for Rate {
     fn add_assign(&mut self, other: Rate) {
-        let time = |rate: &Rate| rate.milliseconds.unwrap_or(0.0) * rate.per_second;
-        let (time, per_second) = (time(self) + time(&other), self.per_second + other.per_second);
-        let bytes_per_second = self.bytes_per_second + other.bytes_per_second;
-        *self = Rate { per_second, milliseconds: (per_second > 0.0).then(|| time / per_second), bytes_per_second };
+        // The average time of the sum weighs each average by its number of answers.
+        let weighted = |rate: &Rate| rate.milliseconds.unwrap_or(0.0) * rate.per_second;
+        let weighted_sum = weighted(self) + weighted(&other);
+        self.per_second += other.per_second;
+        self.bytes_per_second += other.bytes_per_second;
+        self.milliseconds = (self.per_second > 0.0).then(|| weighted_sum / self.per_second);
     }
 }
 

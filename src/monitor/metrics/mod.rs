@@ -3,7 +3,9 @@
 //! | file | contents |
 //! |---|---|
 //! | `text` | the format |
-//! | `node`, `mount`, `process` | what is reported |
+//! | `node`, `mount` | what a node and a mount report |
+//! | `process` | what both report about their process |
+//! | `backups`, `own_mount`, `snapshots`, `storage`, `upkeep` | further parts of a node's report |
 //!
 //! Counting happens where the work is done ([`crate::telemetry::timings`]). All other values are read when somebody
 //! asks.

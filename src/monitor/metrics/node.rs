@@ -60,7 +60,7 @@ impl NodeMetrics {
         }
     }
 
-    /// Also report the data that the node's server has moved, and its keys.
+    /// Also report the data that the node's server has moved, and the node's certificates.
     pub fn with(self, traffic: Arc<Traffic>, keys: Option<Keys>) -> NodeMetrics {
         NodeMetrics { traffic, keys, ..self }
     }
@@ -81,71 +81,81 @@ impl NodeMetrics {
 
     /// Count the changes of leaders until `stop`.
     pub async fn count_leaders(self, stop: CancellationToken) {
-        let (mut leader, mut last) = (self.replica.leader(), None);
-        while let Some(Ok(())) = stop.run_until_cancelled(leader.changed()).await {
-            let now = *leader.borrow_and_update();
-            if now.is_some() && now != last {
+        let mut changes = self.replica.leader();
+        let mut last_leader = None;
+        while let Some(Ok(())) = stop.run_until_cancelled(changes.changed()).await {
+            let leader = *changes.borrow_and_update();
+            if leader.is_some() && leader != last_leader {
                 self.leader_changes.fetch_add(1, Relaxed);
-                last = now;
+                last_leader = leader;
             }
         }
     }
 
+    /// All metrics of the node, as they are now.
     pub fn text(&self) -> String {
         let node = self.clone();
-        text(move |writer| {
-            let (status, gauges, state) = ((node.status)(), node.replica.gauges(), node.replica.state());
-            let (cluster, id) = (status.cluster.to_string(), status.node.to_string());
-            process::write(writer)?;
-            writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &id)])?;
-            let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
-            writer.gauge(CRASHES, help, (node.crashes)())?;
-            compute(|| own_mount::write(writer, &state, node.replica.start_noted().log_end))?;
-            raft(writer, &status, &node)?;
-            members(writer, &node.replica, &gauges)?;
-            writer.gauge(
-                "keelfs_state_format",
-                "The format of the state, which decides the features",
-                u64::from(state.format()),
-            )?;
-            writer.gauge(
-                "keelfs_state_format_supported",
-                "The newest format that this node supports",
-                u64::from(FORMAT),
-            )?;
-            keys(writer, node.keys.as_ref().map(Keys::summary))?;
-            key_expiry(writer, node.keys.as_ref())?;
-            quotas(writer, &state)?;
-            backups::write(writer, &state)?;
-            snapshots::write(writer, &node.replica, &node.snapshot_sizes)?;
-            let Traffic { written, read } = &*node.traffic;
-            writer.counter(
-                "keelfs_written_bytes",
-                "Data of files that clients have sent to this node",
-                written.load(Relaxed) as f64,
-            )?;
-            writer.counter(
-                "keelfs_read_bytes",
-                "Data of files that clients have got from this node",
-                read.load(Relaxed) as f64,
-            )?;
-            storage(writer, &status.replica, &gauges)?;
-            disk(writer, &node)?;
-            scrub(writer, &status.replica)?;
-            upkeep::write(writer, &node.replica)?;
-            clients(writer, &state, &gauges)?;
-            writer.histograms(
-                "keelfs_request_duration_seconds",
-                "Time to answer a request of a client or another node, by its type",
-                "type",
-                node.requests.histograms().map(|(name, histogram)| (snake_case(name), histogram)),
-            )
-        })
+        text(move |writer| node.write(writer))
+    }
+
+    fn write(&self, writer: &mut Writer) -> Result {
+        let status = (self.status)();
+        let gauges = self.replica.gauges();
+        let state = self.replica.state();
+
+        process::write(writer)?;
+        identity(writer, &status)?;
+        let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
+        writer.gauge(CRASHES, help, (self.crashes)())?;
+        compute(|| own_mount::write(writer, &state, self.replica.start_noted().log_end))?;
+        raft(writer, &status, self)?;
+        members(writer, &self.replica, &gauges)?;
+        formats(writer, &state)?;
+        keys(writer, self.keys.as_ref().map(Keys::summary))?;
+        key_expiry(writer, self.keys.as_ref())?;
+        quotas(writer, &state)?;
+        backups::write(writer, &state)?;
+        snapshots::write(writer, &self.replica, &self.snapshot_sizes)?;
+        traffic(writer, &self.traffic)?;
+        storage(writer, &status.replica, &gauges)?;
+        disk(writer, self)?;
+        scrub(writer, &status.replica)?;
+        upkeep::write(writer, &self.replica)?;
+        write_behind(writer, &state)?;
+        programs(writer, &state)?;
+        clients(writer, &state, &gauges)?;
+        files(writer, &state)?;
+        writer.histograms(
+            "keelfs_request_duration_seconds",
+            "Time to answer a request of a client or another node, by its type",
+            "type",
+            self.requests.histograms().map(|(name, histogram)| (snake_case(name), histogram)),
+        )
     }
 }
 
+fn identity(writer: &mut Writer, status: &NodeStatus) -> Result {
+    let cluster = status.cluster.to_string();
+    let node = status.node.to_string();
+    writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &node)])
+}
+
+fn formats(writer: &mut Writer, state: &State) -> Result {
+    let help = "The format of the state, which decides the features";
+    writer.gauge("keelfs_state_format", help, u64::from(state.format()))?;
+    writer.gauge("keelfs_state_format_supported", "The newest format that this node supports", u64::from(FORMAT))
+}
+
+fn traffic(writer: &mut Writer, Traffic { written, read }: &Traffic) -> Result {
+    let help = "Data of files that clients have sent to this node";
+    writer.counter("keelfs_written_bytes", help, written.load(Relaxed) as f64)?;
+    let help = "Data of files that clients have got from this node";
+    writer.counter("keelfs_read_bytes", help, read.load(Relaxed) as f64)
+}
+
 fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, node: &NodeMetrics) -> Result {
-    let (leads, has_leader) = (replica.leader == Some(*id), node.replica.hears_leader(LEADERLESS_TIME));
+    let leads = replica.leader == Some(*id);
+    let has_leader = node.replica.hears_leader(LEADERLESS_TIME);
     let help = "1 if a leader with a majority is within reach of this node, so that it can serve";
     writer.gauge("keelfs_raft_has_leader", help, u64::from(has_leader))?;
     writer.gauge(
@@ -168,24 +178,24 @@ fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, 
 
 /// Only the leader knows most of these values, so only the leader reports those.
 fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
-    let (roster, ready) = (replica.roster(), replica.ready_members());
-    let voters: Vec<_> = roster.nodes.iter().filter(|(_, entry)| entry.voter).map(|(node, _)| node).collect();
+    let roster = replica.roster();
+    let ready = replica.ready_members();
     let stopping: BTreeSet<_> =
         replica.state().session_labels().filter_map(|label| Notice::parse(label)?.node()).collect();
     let members = roster.nodes.keys().map(|node| (node, u64::from(stopping.contains(node))));
     writer.gauges("keelfs_member_shutting_down", "1 while the member's machine shuts down", "member", members)?;
+
+    let voters: Vec<_> = roster.nodes.iter().filter(|(_, entry)| entry.voter).map(|(node, _)| node).collect();
+    let majority = voters.len() / 2 + 1;
     let staying = voters.iter().filter(|node| !stopping.contains(node));
     let ready_voters = ready.as_ref().map(|ready| staying.filter(|node| ready.contains(node)).count());
-    let may_fail = ready_voters.map(|ready| ready.saturating_sub(voters.len() / 2 + 1) as u64);
+    let may_fail = ready_voters.map(|count| count.saturating_sub(majority) as u64);
     let help = "Further nodes that may fail before the majority is lost; only ready voters count";
     writer.gauge_if_known("keelfs_nodes_may_fail", help, may_fail)?;
-    let ready = roster.nodes.keys().filter_map(|node| Some((node, u64::from(ready.as_ref()?.contains(node)))));
-    writer.gauges(
-        "keelfs_member_ready",
-        "1 if the member responds, and is neither full nor behind",
-        "member",
-        ready,
-    )?;
+
+    let readiness = roster.nodes.keys().filter_map(|node| Some((node, u64::from(ready.as_ref()?.contains(node)))));
+    let help = "1 if the member responds, and is neither full nor behind";
+    writer.gauges("keelfs_member_ready", help, "member", readiness)?;
     let responds = roster.nodes.iter().filter_map(|(node, entry)| Some((node, u64::from(entry.answers?))));
     writer.gauges("keelfs_member_responds", "1 if the member has responded recently", "member", responds)?;
     let silences = gauges.silences.iter().map(|(node, silence)| (node, silence.as_secs()));
@@ -199,7 +209,7 @@ fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     writer.gauges("keelfs_member_lag_entries", "Entries that the member is not known to have", "member", lag)
 }
 
-/// Without keys, these have no values.
+/// On a node without a certificate, these metrics have no values.
 fn keys(writer: &mut Writer, summary: Option<Summary>) -> Result {
     let mut gauge = |name, help, value: fn(Summary) -> u64| writer.gauge_if_known(name, help, summary.map(value));
     gauge("keelfs_keys_authorities", "CAs that this node trusts", |keys| keys.authorities)?;
@@ -224,10 +234,15 @@ fn key_expiry(writer: &mut Writer, keys: Option<&Keys>) -> Result {
 }
 
 fn quotas(writer: &mut Writer, state: &State) -> Result {
-    let (count, fullest) =
-        state.quota_shares().fold((0_u64, 0), |(count, fullest), share| (count + 1, share.max(fullest)));
+    let mut count = 0_u64;
+    let mut fullest_permille = 0;
+    for permille in state.quota_shares() {
+        count += 1;
+        fullest_permille = fullest_permille.max(permille);
+    }
     writer.gauge("keelfs_quotas", "Directories with a quota", count)?;
-    writer.gauge("keelfs_quota_fullest_ratio", "The share that is used of the fullest quota", fullest as f64 / 1000.0)
+    let help = "The share that is used of the fullest quota";
+    writer.gauge("keelfs_quota_fullest_ratio", help, fullest_permille as f64 / 1000.0)
 }
 
 fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Result {
@@ -265,7 +280,8 @@ fn disk(writer: &mut Writer, node: &NodeMetrics) -> Result {
     let disk = rustix::fs::statvfs(&node.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
     writer.gauge_if_known("keelfs_disk_size_bytes", "Size of the file system with the data directory", size)?;
-    super::storage::write(writer, compute(|| (node.check_storage)()).err())?;
+    let fault = compute(|| (node.check_storage)()).err();
+    super::storage::write(writer, fault)?;
     writer.gauge("keelfs_disk_hangs", "1 while the disk completes no write", u64::from(node.replica.disk_hangs()))
 }
 
@@ -283,7 +299,7 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
     writer.gauge("keelfs_scrub_repaired_parts", "Those of them that were repaired", scrub.mended)
 }
 
-fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -> Result {
+fn write_behind(writer: &mut Writer, state: &State) -> Result {
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;
@@ -291,14 +307,21 @@ fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
     let losses = state.recorded_losses().count() + state.overdue_holders().count();
-    writer.gauge("keelfs_losses", "Recorded losses of such mounts, and those that are silent now", losses as u64)?;
-    let (restarted, fenced): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
-    let (stranded, fenced): (Vec<_>, Vec<_>) = fenced.into_iter().partition(|incident| incident.is_stranded());
+    writer.gauge("keelfs_losses", "Recorded losses of such mounts, and those that are silent now", losses as u64)
+}
+
+/// The programs that a loss has hit, by what became of them.
+fn programs(writer: &mut Writer, state: &State) -> Result {
+    let (restarted, not_restarted): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
+    let (stranded, fenced): (Vec<_>, Vec<_>) = not_restarted.into_iter().partition(|incident| incident.is_stranded());
     let help = "Containers and services that do not run, or do not see their live mount";
     writer.gauge("keelfs_stranded_programs", help, stranded.len() as u64)?;
     writer.gauge("keelfs_fenced_programs", "Running programs that mounts refuse after a loss", fenced.len() as u64)?;
     let help = "Recorded containers and services that mounts have ended for a restart";
-    writer.gauge("keelfs_restarted_programs", help, restarted.len() as u64)?;
+    writer.gauge("keelfs_restarted_programs", help, restarted.len() as u64)
+}
+
+fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -> Result {
     let holders = [("node", leases.nodes as u64), ("client", leases.clients as u64)];
     writer.gauges(
         "keelfs_leases",
@@ -316,7 +339,10 @@ fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -
         "Files with locks, counted once for each session that uses them",
         state.locked_files() as u64,
     )?;
-    writer.gauge("keelfs_lock_waiters", "Processes that wait for a lock", state.lock_waiters() as u64)?;
+    writer.gauge("keelfs_lock_waiters", "Processes that wait for a lock", state.lock_waiters() as u64)
+}
+
+fn files(writer: &mut Writer, state: &State) -> Result {
     let usage = match state.answer(&Query::Usage) {
         Ok(Answer::Usage(usage)) => usage,
         _ => Usage::default(),

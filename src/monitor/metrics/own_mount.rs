@@ -18,7 +18,9 @@ pub(crate) const MOUNT_IS_SILENT: &str = "its process runs, but no longer answer
 
 /// What the node's process knows of its mount.
 pub(crate) enum OwnMount {
+    /// The mount has failed, for this reason.
     Down(String),
+    /// This process serves the mount, unless it hangs.
     Served(MountProcess),
     /// Somebody else has mounted the directory.
     Foreign,
@@ -32,13 +34,20 @@ pub(crate) struct MountProcess {
 
 type Check = Box<dyn Fn() -> OwnMount + Send + Sync>;
 
-/// The mount is a child of the process, and the node knows nothing of it.
+/// The code that supervises the mount sets this. It is global, because that code is a part of the node's process, but the
+/// [`Node`](crate::node::Node) knows nothing of mounts.
 static CHECK: OnceLock<Check> = OnceLock::new();
-/// The last mount process that was seen with a session, and the label of that session. The name of the machine is part
-/// of the label, and may change.
-static KNOWN_LABEL: Mutex<Option<(u32, String)>> = Mutex::new(None);
+/// The last mount process that was seen with a session.
+static LAST_SEEN: Mutex<Option<SeenProcess>> = Mutex::new(None);
 
-/// `check` must not wait for the mount.
+struct SeenProcess {
+    pid: u32,
+    /// How the label of its session begins. This is remembered, because the label has the name of the machine, which may
+    /// change.
+    label_start: String,
+}
+
+/// Lets the metrics report the state of the mount. `check` must not wait for the mount.
 pub(crate) fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'static) {
     CHECK.get_or_init(|| Box::new(check));
 }
@@ -53,14 +62,19 @@ pub fn write(writer: &mut Writer, state: &State, log_end: LogIndex) -> Result {
     writer.fault(MOUNT_DOWN, "1 while the mount beside this node does not work", failure)
 }
 
+/// Whether the mount has stopped renewing its session, or has not replaced a session that has ended.
 fn hangs(process: MountProcess, state: &State, log_end: LogIndex) -> bool {
-    let mut known = KNOWN_LABEL.lock();
-    let known_label = known.clone().filter(|(pid, _)| *pid == process.pid).map(|(_, label)| label);
-    let label = known_label.clone().unwrap_or_else(|| session_label(process.pid, "mount "));
+    let mut last_seen = LAST_SEEN.lock();
+    let seen = last_seen.as_ref().filter(|seen| seen.pid == process.pid);
+    let had_session = seen.is_some();
+    let label_start = match seen {
+        Some(seen) => seen.label_start.clone(),
+        None => session_label(process.pid, "mount "),
+    };
     // Before a power failure, another mount may have had the same process id, and its session may still exist.
     let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end.0) };
-    let Some(session) = newest_session(state, &label, after) else { return known_label.is_some() };
-    *known = Some((process.pid, label));
+    let Some(session) = newest_session(state, &label_start, after) else { return had_session };
+    *last_seen = Some(SeenProcess { pid: process.pid, label_start });
     is_silent(&session)
 }
 

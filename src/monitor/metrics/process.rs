@@ -1,4 +1,5 @@
-//! What all exporters report about their process, under the same names. A value that cannot be read is 0.
+//! What nodes and mounts report about their process, under the names that all exporters for Prometheus use. A value that
+//! cannot be read is 0.
 
 use super::text::Writer;
 use crate::proc;
@@ -46,6 +47,7 @@ fn started() -> Duration {
 
 fn resident_bytes() -> u64 {
     let status = read_to_string("/proc/self/status").unwrap_or_default();
-    let line = proc::field(&status, "VmRSS:").and_then(|value| value.strip_suffix(" kB"));
-    line.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) << 10
+    let number = proc::field(&status, "VmRSS:").and_then(|value| value.strip_suffix(" kB"));
+    let kib: u64 = number.and_then(|number| number.parse().ok()).unwrap_or(0);
+    kib << 10
 }

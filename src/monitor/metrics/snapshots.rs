@@ -1,7 +1,7 @@
 //! The metrics of the snapshots of the tree.
 
 use super::text::Writer;
-use crate::fs::{ClusterTime, Ino, LogIndex, Name, Schedule, Shortage, SnapshotEntry, SnapshotSize};
+use crate::fs::{ClusterTime, Ino, LogIndex, Schedule, Shortage, SnapshotEntry, SnapshotSize};
 use crate::raft::{Replica, compute};
 use crate::text::unicode;
 use parking_lot::Mutex;
@@ -9,33 +9,39 @@ use std::collections::BTreeMap;
 use std::fmt::Result;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// Counting the sizes takes at most one part in so many of the time, however often somebody asks.
-const PAUSE_FACTOR: u32 = 100;
+/// A count of the sizes is used for so many times as long as it took. So counting takes at most a hundredth of the time,
+/// however often somebody asks.
+const REUSE_FACTOR: u32 = 100;
 /// The state machine repeats a failed run of a schedule within this time.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 
-/// The sizes that were counted last, and until when they are used.
+/// A cache of the sizes of the snapshots, which take long to count.
 #[derive(Default)]
-pub struct Sizes(Mutex<(Counted, Option<Instant>)>);
+pub struct Sizes(Mutex<SizeCount>);
 
+/// One count of the sizes. Each map has the index of a snapshot as its key.
 #[derive(Clone, Default)]
-struct Counted {
+struct SizeCount {
     sizes: BTreeMap<LogIndex, SnapshotSize>,
+    /// The deleted data in the newest snapshot of each schedule.
     spared_bytes: BTreeMap<LogIndex, u64>,
+    /// Until when this count is used. `None`: nothing was counted yet.
+    valid_until: Option<Instant>,
 }
 
 impl Sizes {
-    fn of(&self, replica: &Replica) -> Counted {
+    fn of(&self, replica: &Replica) -> SizeCount {
         compute(|| {
-            let (mut last, began) = (self.0.lock(), Instant::now());
-            if last.1 <= Some(began) {
+            let mut count = self.0.lock();
+            let began = Instant::now();
+            if count.valid_until.is_none_or(|until| until <= began) {
                 let state = replica.state();
-                let lengths = &|index| replica.body_length(index);
-                let counted =
-                    Counted { sizes: state.snapshot_sizes_with(lengths), spared_bytes: state.spared_bytes(lengths) };
-                *last = (counted, Some(began + began.elapsed() * PAUSE_FACTOR));
+                let body_length = &|index| replica.body_length(index);
+                count.sizes = state.snapshot_sizes_with(body_length);
+                count.spared_bytes = state.spared_bytes(body_length);
+                count.valid_until = Some(began + began.elapsed() * REUSE_FACTOR);
             }
-            last.0.clone()
+            count.clone()
         })
     }
 }
@@ -44,35 +50,43 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let state = replica.state();
     let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
     let settings = state.snapshot_settings();
-    let Counted { sizes, spared_bytes } = sizes.of(replica);
+    let SizeCount { sizes, spared_bytes, .. } = sizes.of(replica);
+
     let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
-    let disk = all.iter().map(|snapshot| size(snapshot).disk_bytes);
-    let memory = all.iter().map(|snapshot| size(snapshot).memory_bytes);
+    let disk_bytes: u64 = all.iter().map(|snapshot| size(snapshot).disk_bytes).sum();
+    let memory_bytes: u64 = all.iter().map(|snapshot| size(snapshot).memory_bytes).sum();
     writer.gauge("keelfs_tree_snapshots", "Snapshots of the tree", all.len() as u64)?;
-    writer.gauge("keelfs_tree_snapshots_disk_bytes", "Data that only they have", disk.sum::<u64>())?;
-    writer.gauge("keelfs_tree_snapshots_memory_bytes", "The memory that they are charged", memory.sum::<u64>())?;
+    writer.gauge("keelfs_tree_snapshots_disk_bytes", "Data that only they have", disk_bytes)?;
+    writer.gauge("keelfs_tree_snapshots_memory_bytes", "The memory that they are charged", memory_bytes)?;
     writer.gauge("keelfs_tree_snapshots_memory_limit_bytes", "The limit of that", settings.memory_bytes_max as f64)?;
-    let time = |snapshot: &SnapshotEntry| (unicode(snapshot.name.as_bytes()), snapshot.time.seconds.max(0) as u64);
+
     let help = "When the newest of them was taken, since 1970";
-    writer.gauges("keelfs_tree_snapshot_newest_timestamp_seconds", help, "name", all.last().map(time))?;
+    writer.gauges("keelfs_tree_snapshot_newest_timestamp_seconds", help, "name", all.last().map(name_and_seconds))?;
     let manual = all.iter().filter(|snapshot| snapshot.schedule.is_none());
     let help = "The same for each that no schedule has taken";
-    writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(time))?;
-    let spared =
-        |snapshot: &SnapshotEntry| Some((unicode(snapshot.name.as_bytes()), *spared_bytes.get(&snapshot.index)?));
+    writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(name_and_seconds))?;
+
+    let spared = all.iter().filter_map(|snapshot| {
+        let bytes = spared_bytes.get(&snapshot.index)?;
+        Some((unicode(snapshot.name.as_bytes()), *bytes))
+    });
     let help = "Deleted data in the newest snapshot of each schedule";
-    writer.gauges("keelfs_tree_snapshot_spared_bytes", help, "name", all.iter().filter_map(spared))?;
+    writer.gauges("keelfs_tree_snapshot_spared_bytes", help, "name", spared)?;
     let deletion = state.early_deletion().map(|early| (label(early.shortage), early.time.seconds.max(0) as u64));
     let help = "When scheduled snapshots were last deleted to make room, and what was full";
     writer.gauges("keelfs_tree_snapshot_early_deletion_timestamp_seconds", help, "full", deletion)?;
-    let fails = |name: &Name, schedule: &Schedule| {
+
+    let failing = settings.schedules.iter().map(|(name, schedule)| {
         let newest = all.iter().rfind(|snapshot| snapshot.schedule.as_ref() == Some(name));
-        has_failed(schedule, newest, state.cluster_time())
-    };
-    let failing =
-        settings.schedules.iter().map(|(name, schedule)| (unicode(name.as_bytes()), fails(name, schedule).into()));
+        (unicode(name.as_bytes()), has_failed(schedule, newest, state.cluster_time()).into())
+    });
     let help = "1 if the last run of the schedule has failed";
     writer.gauges("keelfs_tree_snapshot_schedule_failing", help, "name", failing)
+}
+
+/// The name of a snapshot, and when it was taken, since 1970.
+fn name_and_seconds(snapshot: &SnapshotEntry) -> (String, u64) {
+    (unicode(snapshot.name.as_bytes()), snapshot.time.seconds.max(0) as u64)
 }
 
 /// Whether the last run has failed. `newest`: the newest snapshot of the schedule.

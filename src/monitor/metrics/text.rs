@@ -11,16 +11,18 @@ use std::fmt::{self, Debug, Formatter, Result};
 /// Each method adds one metric. A metric with labels may have no value now.
 pub struct Writer<'a>(DescriptorEncoder<'a>);
 
-/// What `write` adds, as text.
+/// The metrics that `write` adds, as text.
 pub fn text(write: impl Fn(&mut Writer) -> Result + Send + Sync + 'static) -> String {
-    let (mut registry, mut text) = (Registry::default(), String::new());
+    let mut registry = Registry::default();
     registry.register_collector(Box::new(MetricSource(write)));
+    let mut text = String::new();
     if let Err(error) = prometheus_text::encode(&mut text, &registry) {
         tracing::error!("cannot encode the metrics: {error}");
     }
     text
 }
 
+/// Adapts a function to the library, which encodes only the collectors of a registry.
 struct MetricSource<W>(W);
 
 impl<W> Debug for MetricSource<W> {
@@ -45,13 +47,16 @@ impl Writer<'_> {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
     }
 
-    /// A gauge without a value, if it is not known here.
+    /// A gauge that has a value only if this process knows it.
     pub fn gauge_if_known(&mut self, name: &str, help: &str, value: Option<u64>) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        value.map_or(Ok(()), |value| metric.encode_gauge(&value))
+        if let Some(value) = value {
+            metric.encode_gauge(&value)?;
+        }
+        Ok(())
     }
 
-    /// One value for each value of a label.
+    /// A gauge with one label. Each of `values` is a value of the label, and the gauge's value for it.
     pub fn gauges(
         &mut self,
         name: &str,
@@ -60,9 +65,10 @@ impl Writer<'_> {
         values: impl IntoIterator<Item = (impl ToString, u64)>,
     ) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        values
-            .into_iter()
-            .try_for_each(|(of, value)| metric.encode_family(&[(label, of.to_string())])?.encode_gauge(&value))
+        for (label_value, value) in values {
+            metric.encode_family(&[(label, label_value.to_string())])?.encode_gauge(&value)?;
+        }
+        Ok(())
     }
 
     /// A gauge that is 1 while there is a reason, and has no value otherwise.
@@ -86,13 +92,15 @@ impl Writer<'_> {
         values: impl IntoIterator<Item = (&'static str, u64)>,
     ) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
-        let mut add =
-            |(of, value)| metric.encode_family(&[(label, of)])?.encode_counter::<NoLabelSet, _, u64>(&value, None);
-        values.into_iter().try_for_each(&mut add)
+        for (label_value, value) in values {
+            metric.encode_family(&[(label, label_value)])?.encode_counter::<NoLabelSet, _, u64>(&value, None)?;
+        }
+        Ok(())
     }
 
     pub fn histogram(&mut self, name: &str, help: &str, value: &Histogram) -> Result {
-        put(&mut self.0.encode_descriptor(name, help, None, MetricType::Histogram)?, value)
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        encode_histogram(&mut metric, value)
     }
 
     pub fn histograms(
@@ -103,12 +111,13 @@ impl Writer<'_> {
         values: impl IntoIterator<Item = (impl ToString, Histogram)>,
     ) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
-        values
-            .into_iter()
-            .try_for_each(|(of, value)| put(&mut metric.encode_family(&[(label, of.to_string())])?, &value))
+        for (label_value, histogram) in values {
+            encode_histogram(&mut metric.encode_family(&[(label, label_value.to_string())])?, &histogram)?;
+        }
+        Ok(())
     }
 }
 
-fn put(metric: &mut MetricEncoder, Histogram { buckets, count, seconds }: &Histogram) -> Result {
+fn encode_histogram(metric: &mut MetricEncoder, Histogram { buckets, count, seconds }: &Histogram) -> Result {
     metric.encode_histogram::<NoLabelSet>(*seconds, *count, buckets, None)
 }

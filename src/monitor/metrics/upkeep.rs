@@ -23,7 +23,8 @@ pub fn write(writer: &mut Writer, replica: &Replica) -> Result {
 fn catching_up(writer: &mut Writer, replica: &Replica) -> Result {
     let members = replica.catching_up();
     let mut gauges = |name, help, value: fn(&CatchUp) -> Option<u64>| {
-        writer.gauges(name, help, "member", members.iter().filter_map(|(node, it)| Some((node, value(it)?))))
+        let values = members.iter().filter_map(|(node, progress)| Some((node, value(progress)?)));
+        writer.gauges(name, help, "member", values)
     };
     gauges("keelfs_catch_up_bytes", "The most that a member has lacked", |progress| Some(progress.total_bytes))?;
     gauges("keelfs_catch_up_remaining_bytes", "What it still lacks", |progress| Some(progress.remaining_bytes))?;

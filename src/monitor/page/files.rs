@@ -53,9 +53,9 @@ struct FileRow {
     /// `file`, `directory`, `symlink` or `special`.
     kind: &'static str,
     size: u64,
-    /// Seconds since 1970.
+    /// When the content was last changed, in seconds since 1970.
     modified: i64,
-    /// Of a symbolic link.
+    /// The target of a symbolic link.
     target: Option<String>,
     /// Whether every user may read it.
     readable: bool,
@@ -63,8 +63,10 @@ struct FileRow {
 
 /// Why something is not shown.
 pub enum Denied {
+    /// The path leads to nothing.
     Path,
     Permission,
+    /// The path leads to the wrong kind of object. The text says so.
     Kind(&'static str),
     Failed(Error),
 }
@@ -120,12 +122,12 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
     let mut found = client.entries(directory.ino, PAGE_ENTRIES_MAX).await?;
     let more = found.len() >= PAGE_ENTRIES_MAX;
     found.sort_by(|a, b| {
-        let key = |entry: &DirectoryEntry| entry.attributes.kind != FileKind::Directory;
-        key(a).cmp(&key(b)).then_with(|| a.name.cmp(&b.name))
+        let is_directory = |entry: &DirectoryEntry| entry.attributes.kind == FileKind::Directory;
+        is_directory(b).cmp(&is_directory(a)).then_with(|| a.name.cmp(&b.name))
     });
     let mut entries = Vec::new();
     for entry in found {
-        entries.push(shown(&client, entry).await);
+        entries.push(row(&client, entry).await);
     }
     Ok(json(encoded(&Listing { entries, more })))
 }
@@ -166,7 +168,7 @@ pub async fn is_listed_for_all(client: &Client, path: &[u8]) -> bool {
     path.starts_with(b"/") && walk(client, names.collect(), READ | SEARCH).await.is_ok()
 }
 
-/// `needed`: the permissions on each directory on the way.
+/// Follow these names from the root. Every user must have the permissions `needed` on each directory on the way.
 async fn walk(client: &Client, names: Vec<Vec<u8>>, needed: u32) -> Result<PublicFile, Denied> {
     let mut found = PublicFile { attributes: client.ask(ask::attributes(Ino::ROOT)).await?, path: TreePath::root() };
     for bytes in names.into_iter().filter(|name| !name.is_empty()) {
@@ -178,8 +180,8 @@ async fn walk(client: &Client, names: Vec<Vec<u8>>, needed: u32) -> Result<Publi
         if !permits(&parent, needed) {
             return Err(Denied::Permission);
         }
-        found =
-            PublicFile { attributes: client.ask(ask::lookup(parent.ino, name)).await?, path: found.path.join(&bytes) };
+        let attributes = client.ask(ask::lookup(parent.ino, name)).await?;
+        found = PublicFile { attributes, path: found.path.join(&bytes) };
     }
     Ok(found)
 }
@@ -189,7 +191,7 @@ fn permits(attributes: &Attributes, permissions: u32) -> bool {
     attributes.mode & permissions == permissions
 }
 
-async fn shown(client: &Client, DirectoryEntry { name, attributes, .. }: DirectoryEntry) -> FileRow {
+async fn row(client: &Client, DirectoryEntry { name, attributes, .. }: DirectoryEntry) -> FileRow {
     let kind = match attributes.kind {
         FileKind::File => "file",
         FileKind::Directory => "directory",

@@ -41,7 +41,7 @@ const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// `client` asks all nodes for their state; `proxy` reads the tree.
 pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
     let tree = crate::client::Client::new(proxy, TREE_TIMEOUT);
-    let overview = Arc::new(Mutex::new(Latest { watch: Watch::new(client), text: None }));
+    let overview = Arc::new(Mutex::new(OverviewCache { watch: Watch::new(client), text: None }));
     Router::new()
         .route("/", get(document))
         .route("/overview", get(self::overview).with_state(overview))
@@ -50,23 +50,24 @@ pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
         .layer(map_response(protect))
 }
 
-struct Latest {
+struct OverviewCache {
     watch: Watch,
+    /// When the last overview was made, and its JSON.
     text: Option<(Instant, Bytes)>,
 }
 
-async fn overview(State(latest): State<Arc<Mutex<Latest>>>) -> Response {
-    let mut latest = latest.lock().await;
-    if let Some((at, text)) = &latest.text
+async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
+    let mut cache = cache.lock().await;
+    if let Some((at, text)) = &cache.text
         && at.elapsed() < OVERVIEW_TIME
     {
         return json(text.clone());
     }
-    let overview: Option<Overview> = latest.watch.sample().await;
+    let overview: Option<Overview> = cache.watch.sample().await;
     let Some(text) = overview.map(|overview| encoded(&overview)) else {
         return (StatusCode::SERVICE_UNAVAILABLE, "no node has responded yet").into_response();
     };
-    latest.text = Some((Instant::now(), text.clone()));
+    cache.text = Some((Instant::now(), text.clone()));
     json(text)
 }
 
@@ -88,7 +89,7 @@ async fn document() -> Response {
     (headers, text).into_response()
 }
 
-/// For all responses: nothing is kept, guessed, or embedded in pages of others.
+/// Adds headers to every response, so that no browser caches it, guesses its type, or embeds it in another site's page.
 async fn protect(mut response: Response) -> Response {
     let headers: &mut HeaderMap = response.headers_mut();
     let nothing = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");

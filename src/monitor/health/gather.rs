@@ -1,0 +1,178 @@
+//! Asks all nodes for their reports, at the same time.
+//!
+//! A node tells most facts about itself. But only the leader knows which nodes it counts on, and since when a node is
+//! down. So once all nodes have answered, the leader's metrics complete the report of each node.
+
+use super::catching_up;
+use super::clock_offset::ClockOffset;
+use super::incidents::IncidentReport;
+use super::losses::LossReport;
+use super::report::{NodeReport, leader, with_lags};
+use super::witnesses::{WitnessReport, is_witness};
+use super::work::value;
+use crate::net::{NetError, NodeId};
+use crate::proxy::{Client as ClusterClient, NodeStatus};
+use crate::raft::Roster;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+/// How long a node may take to report its status.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A running node counts as cut off if the leader has not heard it for so long.
+const CUT_OFF_SECONDS: u64 = 5;
+
+/// A report for each of these nodes.
+pub async fn gather(client: &ClusterClient, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
+    let (reports, _metrics) = gather_with_metrics(client, nodes).await;
+    reports
+}
+
+/// A report for each member, and their metrics. A member without an address counts as down: the name of a dead machine
+/// often disappears with it.
+pub async fn gather_members(
+    client: &ClusterClient,
+    roster: &Roster,
+    addresses: BTreeMap<NodeId, SocketAddr>,
+) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
+    let (found, metrics) = gather_with_metrics(client, addresses).await;
+    let mut reports = Vec::new();
+    for (&id, entry) in &roster.nodes {
+        let host = entry.member.address.clone();
+        let report = found.iter().find(|report| report.id == id).cloned().unwrap_or_else(|| {
+            let why = format!("cannot look up {host} in DNS or /etc/hosts");
+            NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why))
+        });
+        // A witness that is down cannot say what it is, but the other nodes can.
+        let is_known_witness = metrics.values().any(|metrics| is_witness(metrics, id));
+        let witness = report.witness.clone().or(is_known_witness.then(WitnessReport::default));
+        reports.push(NodeReport { host, witness, ..report });
+    }
+
+    let away = data_nodes_away(&reports, roster, metrics_of(leader(&reports), &metrics));
+    for witness in reports.iter_mut().filter_map(|report| report.witness.as_mut()) {
+        witness.kept_for.clone_from(&away);
+    }
+    (reports, metrics)
+}
+
+/// The data nodes that store no new data now. Empty if the other data nodes are a majority of the voters.
+fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
+    let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
+    let data_nodes = voters().filter(|report| report.witness.is_none());
+    let (present, away): (Vec<_>, Vec<_>) = data_nodes.partition(|report| stores_new_data(report, leaders_metrics));
+    if present.len() > voters().count() / 2 { Vec::new() } else { away.iter().map(|report| report.id).collect() }
+}
+
+fn stores_new_data(report: &NodeReport, leaders_metrics: &str) -> bool {
+    let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
+    // Without the leader's metrics, no node is known to be cut off.
+    let is_reached = is_heard || report.role == "leader" || leaders_metrics.is_empty();
+    is_reached && report.storage_full == Some(false) && !report.is_behind()
+}
+
+/// The reports, and the metrics of the nodes that have some for this client.
+async fn gather_with_metrics(
+    client: &ClusterClient,
+    nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
+) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
+    let deadline = Instant::now() + NODE_TIMEOUT;
+    let answers = join_all(nodes.into_iter().map(|(id, address)| ask_node(client, id, address, deadline))).await;
+    let mut reports = Vec::new();
+    let mut metrics = BTreeMap::new();
+    for (report, text) in answers {
+        if let Some(text) = text {
+            metrics.insert(report.id, text);
+        }
+        reports.push(report);
+    }
+
+    let leader = leader(&reports);
+    for report in &mut reports {
+        add_leaders_view(report, leader, &metrics);
+    }
+    (with_lags(reports), metrics)
+}
+
+/// What one node says about itself, and its metrics.
+async fn ask_node(
+    client: &ClusterClient,
+    id: NodeId,
+    address: SocketAddr,
+    deadline: Instant,
+) -> (NodeReport, Option<String>) {
+    let mut report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
+    let mut metrics = None;
+    if report.responds() {
+        metrics = client.metrics_of(id, address, deadline).await;
+        report.clock = ClockOffset::measure(client, address, deadline).await;
+    }
+    // A client that may not see the process id gets no metrics either.
+    report.lacks_metrics = report.pid.is_some() && metrics.is_none();
+
+    // A query counts as a read, so it is made only if there is something to find.
+    let text = metrics.as_deref().unwrap_or_default();
+    let has_some = |series| value(text, series) > Some(0.0);
+    if ["keelfs_fenced_programs", "keelfs_stranded_programs", "keelfs_restarted_programs"].into_iter().any(has_some) {
+        let incidents = client.incidents_of(id, address, deadline).await.unwrap_or_default();
+        report.incidents = incidents.iter().map(IncidentReport::from).collect();
+    }
+    if has_some("keelfs_losses") {
+        let losses = client.losses_of(id, address, deadline).await.unwrap_or_default();
+        report.losses = losses.iter().map(LossReport::from).collect();
+    }
+    (report.with_metrics(text), metrics)
+}
+
+/// Add to the report of a node what the leader knows about that node.
+fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) {
+    let id = report.id;
+    let leaders_metrics = metrics_of(leader, metrics);
+    let flag = |text, name| member_value(text, name, id).map(|value| value > 0);
+    report.ready = flag(leaders_metrics, "keelfs_member_ready");
+    // A leader of an earlier release does not tell, but the node itself may.
+    let by_leader = flag(leaders_metrics, "keelfs_member_shutting_down");
+    let by_itself = flag(metrics_of(Some(id), metrics), "keelfs_member_shutting_down");
+    report.shutting_down = by_leader.or(by_itself) == Some(true);
+    report.down_seconds = silent_seconds(leaders_metrics, id).filter(|_| !report.responds());
+    report.catch_up = report.catch_up.or(catching_up::parse(leaders_metrics, id));
+    // A node whose disk hangs cannot store the new term.
+    if report.role == "leader" && leader != Some(id) {
+        report.role = "deposed".into();
+    }
+}
+
+/// The metrics of a node. Empty if there is no such node, or if it has sent none.
+fn metrics_of(node: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) -> &str {
+    node.and_then(|node| metrics.get(&node)).map_or("", String::as_str)
+}
+
+/// How long ago a member has responded to the leader, if it ever has.
+fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
+    member_value(leaders_metrics, "keelfs_member_silent_seconds", member)
+}
+
+fn member_value(metrics: &str, name: &str, member: NodeId) -> Option<u64> {
+    Some(value(metrics, &format!("{name}{{member=\"{member}\"}}"))? as u64)
+}
+
+/// The node of this process answers through memory: it need not be able to connect to its own address.
+async fn status_of(
+    client: &ClusterClient,
+    id: NodeId,
+    address: SocketAddr,
+    deadline: Instant,
+) -> Result<NodeStatus, String> {
+    if client.node() == Some(id) {
+        client.status(deadline).await.map_err(|why| why.to_string())
+    } else {
+        client.status_of(address, deadline).await.map_err(|why| without_number(&why))
+    }
+}
+
+/// The error as text, without the number that `std::io::Error` appends.
+fn without_number(why: &NetError) -> String {
+    let text = why.to_string();
+    text.split(" (os error").next().unwrap_or_default().into()
+}
