@@ -2,6 +2,8 @@
 
 use super::losses::SECONDS_MAX;
 use super::problem::Problem;
+use super::series::{flagged, labelled};
+use crate::monitor::names::{self, label};
 use serde::Serialize;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,16 +19,17 @@ pub struct BackupsReport {
 impl BackupsReport {
     /// `None`: the node runs an earlier release, or this client's certificate is scoped.
     pub(super) fn parse(metrics: &str) -> Option<BackupsReport> {
-        let machines = |state: &str| {
-            let start = format!("keelfs_backup_{state}{{machine=\"");
-            let found = metrics.lines().filter_map(|line| line.strip_prefix(&start)?.strip_suffix("\"} 1"));
-            found.map(String::from).collect()
-        };
-        let times = metrics.lines().filter(|line| line.starts_with("keelfs_backup_timestamp_seconds{"));
-        let times = times.filter_map(|line| line.rsplit(' ').next()?.parse().ok());
-        let newest_seconds = times.filter(|seconds| (1..SECONDS_MAX as u64).contains(seconds)).max();
-        let is_known = metrics.contains("# TYPE keelfs_backup_failed ");
-        is_known.then(|| BackupsReport { failed: machines("failed"), overdue: machines("overdue"), newest_seconds })
+        // Without any backup, the metrics have no series, but they are still declared.
+        if !metrics.contains(&format!("# TYPE {} ", names::BACKUP_FAILED)) {
+            return None;
+        }
+        let times =
+            labelled(metrics, names::BACKUP_TIMESTAMP_SECONDS, label::MACHINE).into_iter().map(|(_, seconds)| seconds);
+        Some(BackupsReport {
+            failed: flagged(metrics, names::BACKUP_FAILED, label::MACHINE),
+            overdue: flagged(metrics, names::BACKUP_OVERDUE, label::MACHINE),
+            newest_seconds: times.filter(|seconds| (1..SECONDS_MAX as u64).contains(seconds)).max(),
+        })
     }
 
     pub(super) fn summary(&self) -> String {

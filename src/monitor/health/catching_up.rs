@@ -1,17 +1,17 @@
 //! Nodes that join or catch up, as the metrics tell it.
 
-use super::work::value;
+use super::series::of_member;
+use crate::monitor::names;
 use crate::net::NodeId;
 use crate::raft::CatchUp;
 use crate::text::size;
 
 /// The progress of a member, from its own metrics or the leader's. `None`: it lacks little or nothing.
 pub fn parse(metrics: &str, member: NodeId) -> Option<CatchUp> {
-    let number = |part| Some(value(metrics, &format!("keelfs_catch_up_{part}{{member=\"{member}\"}}"))? as u64);
     Some(CatchUp {
-        total_bytes: number("bytes")?,
-        remaining_bytes: number("remaining_bytes")?,
-        remaining_seconds: number("remaining_seconds"),
+        total_bytes: of_member(metrics, names::CATCH_UP_BYTES, member)?,
+        remaining_bytes: of_member(metrics, names::CATCH_UP_REMAINING_BYTES, member)?,
+        remaining_seconds: of_member(metrics, names::CATCH_UP_REMAINING_SECONDS, member),
     })
 }
 

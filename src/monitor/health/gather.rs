@@ -8,8 +8,9 @@ use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
 use super::losses::LossReport;
 use super::report::{NodeReport, leader, with_lags};
+use super::series::{of_member, value};
 use super::witnesses::{WitnessReport, is_witness};
-use super::work::value;
+use crate::monitor::names;
 use crate::net::{NetError, NodeId};
 use crate::proxy::{Client as ClusterClient, NodeStatus};
 use crate::raft::Roster;
@@ -114,11 +115,11 @@ async fn ask_node(
     // A query counts as a read, so it is made only if there is something to find.
     let text = metrics.as_deref().unwrap_or_default();
     let has_some = |series| value(text, series) > Some(0.0);
-    if ["keelfs_fenced_programs", "keelfs_stranded_programs", "keelfs_restarted_programs"].into_iter().any(has_some) {
+    if [names::FENCED_PROGRAMS, names::STRANDED_PROGRAMS, names::RESTARTED_PROGRAMS].into_iter().any(has_some) {
         let incidents = client.incidents_of(id, address, deadline).await.unwrap_or_default();
         report.incidents = incidents.iter().map(IncidentReport::from).collect();
     }
-    if has_some("keelfs_losses") {
+    if has_some(names::LOSSES) {
         let losses = client.losses_of(id, address, deadline).await.unwrap_or_default();
         report.losses = losses.iter().map(LossReport::from).collect();
     }
@@ -129,11 +130,11 @@ async fn ask_node(
 fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) {
     let id = report.id;
     let leaders_metrics = metrics_of(leader, metrics);
-    let flag = |text, name| member_value(text, name, id).map(|value| value > 0);
-    report.ready = flag(leaders_metrics, "keelfs_member_ready");
+    let flag = |text, name| of_member(text, name, id).map(|value| value > 0);
+    report.ready = flag(leaders_metrics, names::MEMBER_READY);
     // A leader of an earlier release does not tell, but the node itself may.
-    let by_leader = flag(leaders_metrics, "keelfs_member_shutting_down");
-    let by_itself = flag(metrics_of(Some(id), metrics), "keelfs_member_shutting_down");
+    let by_leader = flag(leaders_metrics, names::MEMBER_SHUTTING_DOWN);
+    let by_itself = flag(metrics_of(Some(id), metrics), names::MEMBER_SHUTTING_DOWN);
     report.shutting_down = by_leader.or(by_itself) == Some(true);
     report.down_seconds = silent_seconds(leaders_metrics, id).filter(|_| !report.responds());
     report.catch_up = report.catch_up.or(catching_up::parse(leaders_metrics, id));
@@ -150,11 +151,7 @@ fn metrics_of(node: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) -> &str 
 
 /// How long ago a member has responded to the leader, if it ever has.
 fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
-    member_value(leaders_metrics, "keelfs_member_silent_seconds", member)
-}
-
-fn member_value(metrics: &str, name: &str, member: NodeId) -> Option<u64> {
-    Some(value(metrics, &format!("{name}{{member=\"{member}\"}}"))? as u64)
+    of_member(leaders_metrics, names::MEMBER_SILENT_SECONDS, member)
 }
 
 /// The node of this process answers through memory: it need not be able to connect to its own address.

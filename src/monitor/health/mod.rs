@@ -7,6 +7,7 @@
 //!
 //! | file | contents |
 //! |---|---|
+//! | `series` | how to read a value from the text of the metrics |
 //! | `report`, `gather` | what each node says about itself, and asking all nodes for that |
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
@@ -41,6 +42,7 @@ mod problem;
 mod problems;
 mod readiness;
 mod report;
+mod series;
 mod setup;
 mod snapshots;
 #[cfg(test)]
@@ -59,8 +61,9 @@ pub use problem::{Problem, Severity, State};
 pub use problems::{of_backups, of_losses, of_snapshots, problems, summary};
 pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, leader, with_lags};
+pub use series::value;
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};
-pub use work::{Rate, Rates, value};
+pub use work::{Rate, Rates};

@@ -5,10 +5,10 @@ use super::catching_up;
 use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
 use super::losses::LossReport;
+use super::series::{self, reason, value};
 use super::snapshots::SnapshotsReport;
 use super::witnesses::WitnessReport;
-use super::work::value;
-use crate::monitor::metrics::{CRASHES, DATA_MISSING, DISK_UNUSABLE, MOUNT_DOWN};
+use crate::monitor::names;
 use crate::net::{NodeAddress, NodeId};
 use crate::proxy::NodeStatus;
 use crate::raft::{CatchUp, Comparison, ScrubStatus};
@@ -198,28 +198,27 @@ impl NodeReport {
 
     /// Add what only the metrics of the node tell. Its status has a fixed form, which all releases decode.
     pub fn with_metrics(self, metrics: &str) -> NodeReport {
-        let number = |name: &str| value(metrics, name).map(|value| value as u64);
+        let number = |name| series::number(metrics, name);
         let format = |name| number(name).map(|format| format as u32);
         NodeReport {
-            mount_failure: reason(metrics, MOUNT_DOWN),
-            crashes: number(CRASHES),
-            data_missing: reason(metrics, DATA_MISSING),
-            disk_unusable: reason(metrics, DISK_UNUSABLE),
-            format: format("keelfs_state_format"),
-            format_supported: format("keelfs_state_format_supported"),
+            mount_failure: reason(metrics, names::MOUNT_DOWN),
+            crashes: number(names::CRASHES),
+            data_missing: reason(metrics, names::DATA_MISSING),
+            disk_unusable: reason(metrics, names::DISK_UNUSABLE),
+            format: format(names::STATE_FORMAT),
+            format_supported: format(names::STATE_FORMAT_SUPPORTED),
             keys: keys_report(metrics),
             witness: WitnessReport::parse(metrics),
-            keys_expiry_seconds: number("keelfs_keys_expiry_timestamp_seconds"),
-            invited_expiry_seconds: number("keelfs_keys_invited_expiry_timestamp_seconds"),
-            file_bytes: number("keelfs_file_bytes"),
-            disk_bytes: number("keelfs_disk_size_bytes"),
-            disk_hangs: number("keelfs_disk_hangs") == Some(1),
-            sessions: number("keelfs_sessions"),
-            fullest_quota_permille: value(metrics, "keelfs_quota_fullest_ratio")
-                .map(|used| (used * 1e3).round() as u64),
-            extents: number("keelfs_extents"),
+            keys_expiry_seconds: number(names::KEYS_EXPIRY_TIMESTAMP_SECONDS),
+            invited_expiry_seconds: number(names::KEYS_INVITED_EXPIRY_TIMESTAMP_SECONDS),
+            file_bytes: number(names::FILE_BYTES),
+            disk_bytes: number(names::DISK_SIZE_BYTES),
+            disk_hangs: number(names::DISK_HANGS) == Some(1),
+            sessions: number(names::SESSIONS),
+            fullest_quota_permille: value(metrics, names::QUOTA_FULLEST_RATIO).map(|used| (used * 1e3).round() as u64),
+            extents: number(names::EXTENTS),
             catch_up: catching_up::parse(metrics, self.id),
-            scrub_ended_seconds: number("keelfs_scrub_ended_timestamp_seconds").filter(|time| *time > 0),
+            scrub_ended_seconds: number(names::SCRUB_ENDED_TIMESTAMP_SECONDS).filter(|time| *time > 0),
             tree_snapshots: SnapshotsReport::parse(metrics),
             backups: BackupsReport::parse(metrics),
             ..self
@@ -249,21 +248,14 @@ impl NodeReport {
 
 /// `None`: the node has no certificate, or runs an earlier release.
 fn keys_report(metrics: &str) -> Option<KeysReport> {
-    let number = |name| value(metrics, name).map(|value| value as u64);
+    let number = |name| series::number(metrics, name);
     Some(KeysReport {
-        authorities: number("keelfs_keys_authorities")?,
-        authorities_hash: number("keelfs_keys_authorities_hash")?,
-        revoked: number("keelfs_keys_revoked")?,
-        revoked_hash: number("keelfs_keys_revoked_hash")?,
-        reload_failed: number("keelfs_keys_reload_failed")? > 0,
+        authorities: number(names::KEYS_AUTHORITIES)?,
+        authorities_hash: number(names::KEYS_AUTHORITIES_HASH)?,
+        revoked: number(names::KEYS_REVOKED)?,
+        revoked_hash: number(names::KEYS_REVOKED_HASH)?,
+        reload_failed: number(names::KEYS_RELOAD_FAILED)? > 0,
     })
-}
-
-/// The reason of a metric that has a value only during a fault.
-fn reason(metrics: &str, name: &str) -> Option<String> {
-    let start = format!("{name}{{reason=\"");
-    let reason = metrics.lines().find_map(|line| line.strip_prefix(&start)?.strip_suffix("\"} 1"));
-    reason.map(String::from)
 }
 
 /// Fill in how far each node lags behind the leader.

@@ -1,8 +1,9 @@
 //! The snapshots of the tree, as the metrics of a node tell them.
 
 use super::problem::{NOTICE_TIME, Problem};
-use super::work::value;
+use super::series::{labelled, number};
 use crate::limits::BODY_BYTES_MAX;
+use crate::monitor::names::{self, label};
 use crate::text::size;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -38,29 +39,22 @@ struct EarlyDeletion {
 impl SnapshotsReport {
     /// `None`: the node runs an earlier release.
     pub fn parse(metrics: &str) -> Option<SnapshotsReport> {
-        let total = |part: &str| Some(value(metrics, &format!("keelfs_tree_snapshots{part}"))? as u64);
-        let labelled = |part: &str, label: &str| {
-            let start = format!("keelfs_tree_snapshot_{part}{{{label}=\"");
-            let all = metrics.lines().filter_map(move |line| line.strip_prefix(&start)?.split_once("\"} "));
-            all.filter_map(|(name, value)| Some((name.to_owned(), value.parse::<u64>().ok()?)))
-        };
-        let named = |part: &str| labelled(part, "name");
-        let early_deletion = labelled("early_deletion_timestamp_seconds", "full").next();
-        let (newest, newest_seconds) = named("newest_timestamp_seconds").next().unzip();
+        let by_name = |metric| labelled(metrics, metric, label::NAME).into_iter();
+        let (newest, newest_seconds) = by_name(names::TREE_SNAPSHOT_NEWEST_TIMESTAMP_SECONDS).next().unzip();
+        let schedules = by_name(names::TREE_SNAPSHOT_SCHEDULE_FAILING);
+        let failing_schedules = schedules.clone().filter(|(_, fails)| *fails > 0);
+        let early_deletions = labelled(metrics, names::TREE_SNAPSHOT_EARLY_DELETION_TIMESTAMP_SECONDS, label::FULL);
         Some(SnapshotsReport {
-            count: total("")?,
+            count: number(metrics, names::TREE_SNAPSHOTS)?,
             newest,
             newest_seconds,
-            disk_bytes: total("_disk_bytes")?,
-            memory_bytes: total("_memory_bytes")?,
-            manual: named("manual_timestamp_seconds").map(|(name, _)| name).collect(),
-            schedules: named("schedule_failing").map(|(name, _)| name).collect(),
-            failing_schedules: named("schedule_failing")
-                .filter(|(_, fails)| *fails > 0)
-                .map(|(name, _)| name)
-                .collect(),
-            spared_bytes: named("spared_bytes").collect(),
-            early_deletion: early_deletion.map(|(full, seconds)| EarlyDeletion { full, seconds }),
+            disk_bytes: number(metrics, names::TREE_SNAPSHOTS_DISK_BYTES)?,
+            memory_bytes: number(metrics, names::TREE_SNAPSHOTS_MEMORY_BYTES)?,
+            manual: by_name(names::TREE_SNAPSHOT_MANUAL_TIMESTAMP_SECONDS).map(|(name, _)| name).collect(),
+            schedules: schedules.map(|(name, _)| name).collect(),
+            failing_schedules: failing_schedules.map(|(name, _)| name).collect(),
+            spared_bytes: by_name(names::TREE_SNAPSHOT_SPARED_BYTES).collect(),
+            early_deletion: early_deletions.into_iter().next().map(|(full, seconds)| EarlyDeletion { full, seconds }),
         })
     }
 

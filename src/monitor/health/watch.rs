@@ -11,9 +11,11 @@ use super::problem::{Problem, State};
 use super::problems::{free_bytes, leaderless, may_fail, problems, summary};
 use super::readiness::Readiness;
 use super::report::{NodeReport, leader, newest};
+use super::series::number;
 use super::snapshots::SnapshotsReport;
-use super::work::{Rates, Work, value};
+use super::work::{Rates, Work};
 use crate::fs::Activity;
+use crate::monitor::names;
 use crate::net::NodeId;
 use crate::proxy::Client as ClusterClient;
 use crate::raft::Roster;
@@ -226,10 +228,10 @@ fn overview(
     let leader = leader(&reports);
     // The size of the tree comes from the leader if possible, because followers may be behind.
     let best_metrics = leader.and_then(|leader| metrics.get(&leader)).or_else(|| metrics.values().next());
-    let of_tree = |series| Some(value(best_metrics?, series)? as u64);
+    let of_tree = |series| number(best_metrics?, series);
     let storage = Storage {
-        files: of_tree("keelfs_files"),
-        file_bytes: of_tree("keelfs_file_bytes"),
+        files: of_tree(names::FILES),
+        file_bytes: of_tree(names::FILE_BYTES),
         used_bytes: reports.iter().filter_map(|report| report.log_bytes).max(),
         free_bytes: free_bytes(&reports, roster),
     };

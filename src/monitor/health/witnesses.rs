@@ -1,6 +1,7 @@
 //! Which nodes are witnesses, and what they keep for data nodes that are away.
 
-use super::work::value;
+use super::series::{number, of_member};
+use crate::monitor::names;
 use crate::net::NodeId;
 use crate::text::size;
 use serde::Serialize;
@@ -15,13 +16,13 @@ pub struct WitnessReport {
 
 /// Whether this member is a witness, according to the metrics of any node.
 pub fn is_witness(metrics: &str, member: NodeId) -> bool {
-    value(metrics, &format!("keelfs_witness{{member=\"{member}\"}}")).is_some()
+    of_member(metrics, names::WITNESS, member).is_some()
 }
 
 impl WitnessReport {
     /// From the metrics of the node itself. `None`: it is a data node.
     pub(super) fn parse(metrics: &str) -> Option<WitnessReport> {
-        let kept_bytes = value(metrics, "keelfs_witness_kept_bytes")? as u64;
+        let kept_bytes = number(metrics, names::WITNESS_KEPT_BYTES)?;
         Some(WitnessReport { kept_bytes: Some(kept_bytes), kept_for: Vec::new() })
     }
 

@@ -2,11 +2,12 @@
 //!
 //! What mounts answer from their own memory is not counted: no node hears of it.
 
+use super::series::{value, with_label};
+use crate::monitor::names::{self, label};
 use serde::Serialize;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-const DURATION: &str = "keelfs_request_duration_seconds";
 /// The types of requests from clients that change the tree, and those that read it.
 const CHANGES: [&str; 1] = ["submit"];
 const READS: [&str; 4] = ["run_query", "read_file", "leased_query", "leased_read"];
@@ -46,8 +47,8 @@ impl Work {
     /// From metrics in the text format of Prometheus.
     pub fn parse(metrics: &str) -> Work {
         Work {
-            changes: Total::parse(metrics, &CHANGES, "keelfs_written_bytes"),
-            reads: Total::parse(metrics, &READS, "keelfs_read_bytes"),
+            changes: Total::parse(metrics, &CHANGES, names::WRITTEN_BYTES),
+            reads: Total::parse(metrics, &READS, names::READ_BYTES),
         }
     }
 
@@ -64,8 +65,8 @@ impl Total {
     /// The sum over these types of requests. `bytes_counter` names the metric with their data.
     fn parse(metrics: &str, types: &[&str], bytes_counter: &str) -> Total {
         let sum_of = |suffix| {
-            let series = types.iter().map(|name| format!("{DURATION}_{suffix}{{type=\"{name}\"}}"));
-            series.filter_map(|series| value(metrics, &series)).sum()
+            let name = format!("{}_{suffix}", names::REQUEST_DURATION_SECONDS);
+            types.iter().filter_map(|request_type| value(metrics, &with_label(&name, label::TYPE, request_type))).sum()
         };
         let bytes = value(metrics, &format!("{bytes_counter}_total")).unwrap_or(0.0);
         Total { count: sum_of("count"), seconds: sum_of("sum"), bytes }
@@ -101,9 +102,4 @@ impl AddAssign for Rate {
         self.bytes_per_second += other.bytes_per_second;
         self.milliseconds = (self.per_second > 0.0).then(|| weighted_sum / self.per_second);
     }
-}
-
-/// The value of the series with this name and these labels.
-pub fn value(metrics: &str, series: &str) -> Option<f64> {
-    metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.trim().parse().ok())
 }

@@ -3,6 +3,7 @@
 use super::text::Writer;
 use crate::backup::nightly::record::{Record, Records};
 use crate::fs::{Answer, Ino, Query, State};
+use crate::monitor::names::{self, label};
 use std::fmt::Result;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,14 +13,14 @@ pub fn write(writer: &mut Writer, state: &State) -> Result {
         _ => Records::parse(&[]),
     };
     let mut gauges = |name, help, value: &dyn Fn(&Record) -> u64| {
-        writer.gauges(name, help, "machine", records.0.iter().map(|(machine, record)| (machine, value(record))))
+        writer.gauges(name, help, label::MACHINE, records.0.iter().map(|(machine, record)| (machine, value(record))))
     };
     let help = "1 if the last nightly backup of the machine has failed";
-    gauges("keelfs_backup_failed", help, &|record| record.has_failed.into())?;
+    gauges(names::BACKUP_FAILED, help, &|record| record.has_failed.into())?;
     let help = "1 if no nightly backup in its directory was reported in time";
-    gauges("keelfs_backup_overdue", help, &|record| records.is_overdue(record, SystemTime::now()).into())?;
+    gauges(names::BACKUP_OVERDUE, help, &|record| records.is_overdue(record, SystemTime::now()).into())?;
     let help = "The time of the newest backup that it has seen there, since 1970; 0: none";
-    gauges("keelfs_backup_timestamp_seconds", help, &|record| {
+    gauges(names::BACKUP_TIMESTAMP_SECONDS, help, &|record| {
         record.newest.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs()
     })
 }

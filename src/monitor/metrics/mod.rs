@@ -24,10 +24,9 @@ mod text;
 mod upkeep;
 
 pub use mount::mount_metrics;
-pub(crate) use node::CRASHES;
 pub use node::NodeMetrics;
-pub(crate) use own_mount::{MOUNT_DOWN, MOUNT_IS_SILENT, MountProcess, OwnMount, report_own_mount};
-pub(crate) use storage::{DATA_MISSING, DISK_UNUSABLE, StorageFault};
+pub(crate) use own_mount::{MOUNT_IS_SILENT, MountProcess, OwnMount, report_own_mount};
+pub(crate) use storage::StorageFault;
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;

@@ -4,6 +4,7 @@ use super::storage::StorageFault;
 use super::text::{Writer, text};
 use super::{backups, own_mount, process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
+use crate::monitor::names::{self, label};
 use crate::monitor::notice::Notice;
 use crate::net::Keys;
 use crate::net::keys::Summary;
@@ -20,8 +21,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
-
-pub(crate) const CRASHES: &str = "keelfs_crashes";
 
 type StorageCheck = dyn Fn() -> std::result::Result<(), StorageFault> + Send + Sync;
 
@@ -106,7 +105,7 @@ impl NodeMetrics {
         process::write(writer)?;
         identity(writer, &status)?;
         let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
-        writer.gauge(CRASHES, help, (self.crashes)())?;
+        writer.gauge(names::CRASHES, help, (self.crashes)())?;
         compute(|| own_mount::write(writer, &state, self.replica.start_noted().log_end))?;
         raft(writer, &status, self)?;
         members(writer, &self.replica, &gauges)?;
@@ -126,9 +125,9 @@ impl NodeMetrics {
         clients(writer, &state, &gauges)?;
         files(writer, &state)?;
         writer.histograms(
-            "keelfs_request_duration_seconds",
+            names::REQUEST_DURATION_SECONDS,
             "Time to answer a request of a client or another node, by its type",
-            "type",
+            label::TYPE,
             self.requests.histograms().map(|(name, histogram)| (snake_case(name), histogram)),
         )
     }
@@ -142,15 +141,15 @@ fn identity(writer: &mut Writer, status: &NodeStatus) -> Result {
 
 fn formats(writer: &mut Writer, state: &State) -> Result {
     let help = "The format of the state, which decides the features";
-    writer.gauge("keelfs_state_format", help, u64::from(state.format()))?;
-    writer.gauge("keelfs_state_format_supported", "The newest format that this node supports", u64::from(FORMAT))
+    writer.gauge(names::STATE_FORMAT, help, u64::from(state.format()))?;
+    writer.gauge(names::STATE_FORMAT_SUPPORTED, "The newest format that this node supports", u64::from(FORMAT))
 }
 
 fn traffic(writer: &mut Writer, Traffic { written, read }: &Traffic) -> Result {
     let help = "Data of files that clients have sent to this node";
-    writer.counter("keelfs_written_bytes", help, written.load(Relaxed) as f64)?;
+    writer.counter(names::WRITTEN_BYTES, help, written.load(Relaxed) as f64)?;
     let help = "Data of files that clients have got from this node";
-    writer.counter("keelfs_read_bytes", help, read.load(Relaxed) as f64)
+    writer.counter(names::READ_BYTES, help, read.load(Relaxed) as f64)
 }
 
 fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, node: &NodeMetrics) -> Result {
@@ -183,7 +182,7 @@ fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     let stopping: BTreeSet<_> =
         replica.state().session_labels().filter_map(|label| Notice::parse(label)?.node()).collect();
     let members = roster.nodes.keys().map(|node| (node, u64::from(stopping.contains(node))));
-    writer.gauges("keelfs_member_shutting_down", "1 while the member's machine shuts down", "member", members)?;
+    writer.gauges(names::MEMBER_SHUTTING_DOWN, "1 while the member's machine shuts down", label::MEMBER, members)?;
 
     let voters: Vec<_> = roster.nodes.iter().filter(|(_, entry)| entry.voter).map(|(node, _)| node).collect();
     let majority = voters.len() / 2 + 1;
@@ -195,39 +194,39 @@ fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
 
     let readiness = roster.nodes.keys().filter_map(|node| Some((node, u64::from(ready.as_ref()?.contains(node)))));
     let help = "1 if the member responds, and is neither full nor behind";
-    writer.gauges("keelfs_member_ready", help, "member", readiness)?;
+    writer.gauges(names::MEMBER_READY, help, label::MEMBER, readiness)?;
     let responds = roster.nodes.iter().filter_map(|(node, entry)| Some((node, u64::from(entry.answers?))));
-    writer.gauges("keelfs_member_responds", "1 if the member has responded recently", "member", responds)?;
+    writer.gauges("keelfs_member_responds", "1 if the member has responded recently", label::MEMBER, responds)?;
     let silences = gauges.silences.iter().map(|(node, silence)| (node, silence.as_secs()));
     writer.gauges(
-        "keelfs_member_silent_seconds",
+        names::MEMBER_SILENT_SECONDS,
         "Time since the member has responded to this leader",
-        "member",
+        label::MEMBER,
         silences,
     )?;
     let lag = roster.nodes.iter().filter_map(|(node, entry)| Some((node, entry.lag?)));
-    writer.gauges("keelfs_member_lag_entries", "Entries that the member is not known to have", "member", lag)
+    writer.gauges("keelfs_member_lag_entries", "Entries that the member is not known to have", label::MEMBER, lag)
 }
 
 /// On a node without a certificate, these metrics have no values.
 fn keys(writer: &mut Writer, summary: Option<Summary>) -> Result {
     let mut gauge = |name, help, value: fn(Summary) -> u64| writer.gauge_if_known(name, help, summary.map(value));
-    gauge("keelfs_keys_authorities", "CAs that this node trusts", |keys| keys.authorities)?;
-    gauge("keelfs_keys_authorities_hash", "A hash of them; the same on all nodes", |keys| keys.authorities_hash)?;
-    gauge("keelfs_keys_revoked", "Revoked certificates that this node knows", |keys| keys.revoked)?;
-    gauge("keelfs_keys_revoked_hash", "A hash of them; the same on all nodes", |keys| keys.revoked_hash)?;
-    gauge("keelfs_keys_reload_failed", "1 if the last reload has refused the files", |keys| keys.reload_failed.into())
+    gauge(names::KEYS_AUTHORITIES, "CAs that this node trusts", |keys| keys.authorities)?;
+    gauge(names::KEYS_AUTHORITIES_HASH, "A hash of them; the same on all nodes", |keys| keys.authorities_hash)?;
+    gauge(names::KEYS_REVOKED, "Revoked certificates that this node knows", |keys| keys.revoked)?;
+    gauge(names::KEYS_REVOKED_HASH, "A hash of them; the same on all nodes", |keys| keys.revoked_hash)?;
+    gauge(names::KEYS_RELOAD_FAILED, "1 if the last reload has refused the files", |keys| keys.reload_failed.into())
 }
 
 fn key_expiry(writer: &mut Writer, keys: Option<&Keys>) -> Result {
     let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     writer.gauge_if_known(
-        "keelfs_keys_expiry_timestamp_seconds",
+        names::KEYS_EXPIRY_TIMESTAMP_SECONDS,
         "When the certificate of this node expires",
         keys.map(|keys| seconds(keys.expires())),
     )?;
     writer.gauge_if_known(
-        "keelfs_keys_invited_expiry_timestamp_seconds",
+        names::KEYS_INVITED_EXPIRY_TIMESTAMP_SECONDS,
         "When the next issued certificate expires that was used, and is not revoked",
         keys.and_then(|keys| keys.ledger().next_expiry(SystemTime::now())).map(seconds),
     )
@@ -242,7 +241,7 @@ fn quotas(writer: &mut Writer, state: &State) -> Result {
     }
     writer.gauge("keelfs_quotas", "Directories with a quota", count)?;
     let help = "The share that is used of the fullest quota";
-    writer.gauge("keelfs_quota_fullest_ratio", help, fullest_permille as f64 / 1000.0)
+    writer.gauge(names::QUOTA_FULLEST_RATIO, help, fullest_permille as f64 / 1000.0)
 }
 
 fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Result {
@@ -279,10 +278,10 @@ fn disk(writer: &mut Writer, node: &NodeMetrics) -> Result {
     // As for the percentage of df(1), the blocks that are reserved for root do not count.
     let disk = rustix::fs::statvfs(&node.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
-    writer.gauge_if_known("keelfs_disk_size_bytes", "Size of the file system with the data directory", size)?;
+    writer.gauge_if_known(names::DISK_SIZE_BYTES, "Size of the file system with the data directory", size)?;
     let fault = compute(|| (node.check_storage)()).err();
     super::storage::write(writer, fault)?;
-    writer.gauge("keelfs_disk_hangs", "1 while the disk completes no write", u64::from(node.replica.disk_hangs()))
+    writer.gauge(names::DISK_HANGS, "1 while the disk completes no write", u64::from(node.replica.disk_hangs()))
 }
 
 fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Result {
@@ -307,7 +306,7 @@ fn write_behind(writer: &mut Writer, state: &State) -> Result {
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
     let losses = state.recorded_losses().count() + state.overdue_holders().count();
-    writer.gauge("keelfs_losses", "Recorded losses of such mounts, and those that are silent now", losses as u64)
+    writer.gauge(names::LOSSES, "Recorded losses of such mounts, and those that are silent now", losses as u64)
 }
 
 /// The programs that a loss has hit, by what became of them.
@@ -315,10 +314,10 @@ fn programs(writer: &mut Writer, state: &State) -> Result {
     let (restarted, not_restarted): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
     let (stranded, fenced): (Vec<_>, Vec<_>) = not_restarted.into_iter().partition(|incident| incident.is_stranded());
     let help = "Containers and services that do not run, or do not see their live mount";
-    writer.gauge("keelfs_stranded_programs", help, stranded.len() as u64)?;
-    writer.gauge("keelfs_fenced_programs", "Running programs that mounts refuse after a loss", fenced.len() as u64)?;
+    writer.gauge(names::STRANDED_PROGRAMS, help, stranded.len() as u64)?;
+    writer.gauge(names::FENCED_PROGRAMS, "Running programs that mounts refuse after a loss", fenced.len() as u64)?;
     let help = "Recorded containers and services that mounts have ended for a restart";
-    writer.gauge("keelfs_restarted_programs", help, restarted.len() as u64)
+    writer.gauge(names::RESTARTED_PROGRAMS, help, restarted.len() as u64)
 }
 
 fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -> Result {
@@ -330,7 +329,7 @@ fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -
         holders,
     )?;
     writer.gauge(
-        "keelfs_sessions",
+        names::SESSIONS,
         "Sessions: mounts, and other clients that make changes",
         state.session_count() as u64,
     )?;
@@ -347,8 +346,8 @@ fn files(writer: &mut Writer, state: &State) -> Result {
         Ok(Answer::Usage(usage)) => usage,
         _ => Usage::default(),
     };
-    writer.gauge("keelfs_files", "Files, directories and other objects in the tree", usage.inodes)?;
-    writer.gauge("keelfs_file_bytes", "Data in all files", usage.bytes)
+    writer.gauge(names::FILES, "Files, directories and other objects in the tree", usage.inodes)?;
+    writer.gauge(names::FILE_BYTES, "Data in all files", usage.bytes)
 }
 
 /// `ReadFile` → `read_file`

@@ -7,13 +7,13 @@
 use super::text::Writer;
 use crate::client::session_label;
 use crate::fs::{Answer, LogIndex, Query, SessionEntry, SessionId, State};
+use crate::monitor::names;
 use crate::monitor::silence::is_silent;
 use parking_lot::Mutex;
 use std::fmt::Result;
 use std::sync::OnceLock;
 
-pub(crate) const MOUNT_DOWN: &str = "keelfs_mount_down";
-/// The reason of [`MOUNT_DOWN`] while the mount's process runs.
+/// The reason of [`names::MOUNT_DOWN`] while the mount's process runs.
 pub(crate) const MOUNT_IS_SILENT: &str = "its process runs, but no longer answers the cluster";
 
 /// What the node's process knows of its mount.
@@ -59,7 +59,7 @@ pub fn write(writer: &mut Writer, state: &State, log_end: LogIndex) -> Result {
         Some(OwnMount::Served(process)) if hangs(process, state, log_end) => Some(MOUNT_IS_SILENT.into()),
         _ => None,
     };
-    writer.fault(MOUNT_DOWN, "1 while the mount beside this node does not work", failure)
+    writer.fault(names::MOUNT_DOWN, "1 while the mount beside this node does not work", failure)
 }
 
 /// Whether the mount has stopped renewing its session, or has not replaced a session that has ended.

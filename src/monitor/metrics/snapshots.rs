@@ -2,6 +2,7 @@
 
 use super::text::Writer;
 use crate::fs::{ClusterTime, Ino, LogIndex, Schedule, Shortage, SnapshotEntry, SnapshotSize};
+use crate::monitor::names::{self, label};
 use crate::raft::{Replica, compute};
 use crate::text::unicode;
 use parking_lot::Mutex;
@@ -55,33 +56,38 @@ pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
     let disk_bytes: u64 = all.iter().map(|snapshot| size(snapshot).disk_bytes).sum();
     let memory_bytes: u64 = all.iter().map(|snapshot| size(snapshot).memory_bytes).sum();
-    writer.gauge("keelfs_tree_snapshots", "Snapshots of the tree", all.len() as u64)?;
-    writer.gauge("keelfs_tree_snapshots_disk_bytes", "Data that only they have", disk_bytes)?;
-    writer.gauge("keelfs_tree_snapshots_memory_bytes", "The memory that they are charged", memory_bytes)?;
+    writer.gauge(names::TREE_SNAPSHOTS, "Snapshots of the tree", all.len() as u64)?;
+    writer.gauge(names::TREE_SNAPSHOTS_DISK_BYTES, "Data that only they have", disk_bytes)?;
+    writer.gauge(names::TREE_SNAPSHOTS_MEMORY_BYTES, "The memory that they are charged", memory_bytes)?;
     writer.gauge("keelfs_tree_snapshots_memory_limit_bytes", "The limit of that", settings.memory_bytes_max as f64)?;
 
     let help = "When the newest of them was taken, since 1970";
-    writer.gauges("keelfs_tree_snapshot_newest_timestamp_seconds", help, "name", all.last().map(name_and_seconds))?;
+    writer.gauges(
+        names::TREE_SNAPSHOT_NEWEST_TIMESTAMP_SECONDS,
+        help,
+        label::NAME,
+        all.last().map(name_and_seconds),
+    )?;
     let manual = all.iter().filter(|snapshot| snapshot.schedule.is_none());
     let help = "The same for each that no schedule has taken";
-    writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(name_and_seconds))?;
+    writer.gauges(names::TREE_SNAPSHOT_MANUAL_TIMESTAMP_SECONDS, help, label::NAME, manual.map(name_and_seconds))?;
 
     let spared = all.iter().filter_map(|snapshot| {
         let bytes = spared_bytes.get(&snapshot.index)?;
         Some((unicode(snapshot.name.as_bytes()), *bytes))
     });
     let help = "Deleted data in the newest snapshot of each schedule";
-    writer.gauges("keelfs_tree_snapshot_spared_bytes", help, "name", spared)?;
+    writer.gauges(names::TREE_SNAPSHOT_SPARED_BYTES, help, label::NAME, spared)?;
     let deletion = state.early_deletion().map(|early| (label(early.shortage), early.time.seconds.max(0) as u64));
     let help = "When scheduled snapshots were last deleted to make room, and what was full";
-    writer.gauges("keelfs_tree_snapshot_early_deletion_timestamp_seconds", help, "full", deletion)?;
+    writer.gauges(names::TREE_SNAPSHOT_EARLY_DELETION_TIMESTAMP_SECONDS, help, label::FULL, deletion)?;
 
     let failing = settings.schedules.iter().map(|(name, schedule)| {
         let newest = all.iter().rfind(|snapshot| snapshot.schedule.as_ref() == Some(name));
         (unicode(name.as_bytes()), has_failed(schedule, newest, state.cluster_time()).into())
     });
     let help = "1 if the last run of the schedule has failed";
-    writer.gauges("keelfs_tree_snapshot_schedule_failing", help, "name", failing)
+    writer.gauges(names::TREE_SNAPSHOT_SCHEDULE_FAILING, help, label::NAME, failing)
 }
 
 /// The name of a snapshot, and when it was taken, since 1970.

@@ -1,10 +1,8 @@
 //! Whether the node could go on writing, and start again.
 
 use super::text::Writer;
+use crate::monitor::names;
 use std::fmt::Result;
-
-pub(crate) const DATA_MISSING: &str = "keelfs_data_missing";
-pub(crate) const DISK_UNUSABLE: &str = "keelfs_disk_unusable";
 
 /// Each text names the file or the directory.
 pub(crate) enum StorageFault {
@@ -20,6 +18,10 @@ pub fn write(writer: &mut Writer, fault: Option<StorageFault>) -> Result {
         Some(StorageFault::Unusable(why)) => (None, Some(why)),
         None => (None, None),
     };
-    writer.fault(DATA_MISSING, "1 while the data directory lacks a file that the next start needs", missing)?;
-    writer.fault(DISK_UNUSABLE, "1 while the node could not read or create a file in its data directory", unusable)
+    writer.fault(names::DATA_MISSING, "1 while the data directory lacks a file that the next start needs", missing)?;
+    writer.fault(
+        names::DISK_UNUSABLE,
+        "1 while the node could not read or create a file in its data directory",
+        unusable,
+    )
 }

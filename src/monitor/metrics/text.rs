@@ -1,5 +1,6 @@
 //! Writes metrics in the text format of Prometheus.
 
+use crate::monitor::names::label;
 use crate::telemetry::timings::Histogram;
 use crate::text::printable;
 use prometheus_client::collector::Collector;
@@ -75,7 +76,7 @@ impl Writer<'_> {
     pub fn fault(&mut self, name: &str, help: &str, reason: Option<String>) -> Result {
         // The encoder does not escape labels.
         let series = reason.map(|why| (printable(why.as_bytes()).replace(['"', '\\'], "'"), 1));
-        self.gauges(name, help, "reason", series)
+        self.gauges(name, help, label::REASON, series)
     }
 
     /// The name in the text ends in `_total`.
