@@ -57,7 +57,7 @@ pub use gather::{gather, gather_members};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
 pub use nodes::{damage, in_files, of_nodes};
-pub use problem::{Problem, Severity, State};
+pub use problem::{ClusterHealth, Problem, Severity};
 pub use problems::{of_backups, of_losses, of_snapshots, problems, summary};
 pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, leader, with_lags};
@@ -67,3 +67,7 @@ pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};
 pub use work::{Rate, Rates};
+
+// Released names.
+#[doc(hidden)]
+pub use ClusterHealth as State;

@@ -20,7 +20,7 @@ pub enum Severity {
 /// The verdict on a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum ClusterHealth {
     #[default]
     Healthy,
     /// Files can be read and changed, but something should be done.
@@ -29,21 +29,21 @@ pub enum State {
     Unavailable,
 }
 
-impl State {
-    pub(super) fn of(problems: &[Problem]) -> State {
+impl ClusterHealth {
+    pub(super) fn of(problems: &[Problem]) -> ClusterHealth {
         match problems.iter().map(|problem| problem.severity).min() {
-            Some(Severity::Critical) => State::Unavailable,
-            Some(Severity::Warning) => State::Attention,
-            Some(Severity::Notice) | None => State::Healthy,
+            Some(Severity::Critical) => ClusterHealth::Unavailable,
+            Some(Severity::Warning) => ClusterHealth::Attention,
+            Some(Severity::Notice) | None => ClusterHealth::Healthy,
         }
     }
 
     /// The first words of a summary.
     pub(crate) fn verdict(self) -> &'static str {
         match self {
-            State::Healthy => "healthy",
-            State::Attention => "needs attention",
-            State::Unavailable => "unavailable",
+            ClusterHealth::Healthy => "healthy",
+            ClusterHealth::Attention => "needs attention",
+            ClusterHealth::Unavailable => "unavailable",
         }
     }
 }

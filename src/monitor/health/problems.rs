@@ -6,7 +6,7 @@
 use super::clocks::of_clocks;
 use super::incidents;
 use super::nodes::{damage, of_nodes};
-use super::problem::{Problem, State};
+use super::problem::{ClusterHealth, Problem};
 use super::readiness::Readiness;
 use super::report::{NodeReport, leader, newest};
 use super::setup::{format, setup};
@@ -91,7 +91,7 @@ pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
 
 /// How safe the cluster is, and how much can still be stored.
 pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
-    let verdict = State::of(&problems(reports, roster)).verdict();
+    let verdict = ClusterHealth::of(&problems(reports, roster)).verdict();
     let parts = [
         Some(verdict.to_string()),
         tolerance(reports, roster),

@@ -7,7 +7,7 @@ use super::backups::BackupsReport;
 use super::clients::{self, ClientReport, PathReport};
 use super::gather::gather_members;
 use super::mount_options;
-use super::problem::{Problem, State};
+use super::problem::{ClusterHealth, Problem};
 use super::problems::{free_bytes, leaderless, may_fail, problems, summary};
 use super::readiness::Readiness;
 use super::report::{NodeReport, leader, newest};
@@ -35,7 +35,7 @@ const RATES_MAX: Duration = Duration::from_secs(30);
 pub struct Overview {
     /// Milliseconds since 1970, by the clock of the machine that asked.
     pub time_ms: u64,
-    pub state: State,
+    pub state: ClusterHealth,
     /// As in `keelfs status`.
     pub summary: String,
     pub leader: Option<NodeId>,
@@ -71,15 +71,15 @@ impl Overview {
     pub(crate) fn add_problem(&mut self, problem: Problem) {
         self.problems.push(problem);
         self.problems.sort_by_key(|problem| problem.severity);
-        let state = State::of(&self.problems);
+        let state = ClusterHealth::of(&self.problems);
         self.summary = self.summary.replacen(self.state.verdict(), state.verdict(), 1);
         self.state = state;
     }
 
     /// The caller has got no answer from a majority, whatever the nodes believe.
     pub(crate) fn note_missing_majority(&mut self) {
-        if self.state != State::Unavailable {
-            self.state = State::Unavailable;
+        if self.state != ClusterHealth::Unavailable {
+            self.state = ClusterHealth::Unavailable;
             self.summary = "unavailable".into();
             self.may_fail = None;
             self.problems.insert(0, leaderless());
@@ -223,7 +223,7 @@ fn overview(
     let mut problems = problems(&reports, roster);
     problems.extend(clients::old_mounts(&clients, &reports));
     problems.extend(mount_options::differing(&clients));
-    let state = State::of(&problems);
+    let state = ClusterHealth::of(&problems);
     let readiness = Readiness::of(&reports, roster);
     let leader = leader(&reports);
     // The size of the tree comes from the leader if possible, because followers may be behind.
@@ -244,7 +244,7 @@ fn overview(
         summary: summary(&reports, roster),
         leader,
         voters: roster.nodes.values().filter(|entry| entry.voter).count(),
-        may_fail: may_fail(&reports, roster).filter(|_| state != State::Unavailable),
+        may_fail: may_fail(&reports, roster).filter(|_| state != ClusterHealth::Unavailable),
         problems,
         storage,
         tree_snapshots: newest(&reports, |report| &report.tree_snapshots).cloned(),
