@@ -5,48 +5,102 @@ use rustix::io::Errno;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 
+/// A cluster with the directory `/team`, and a certificate that is scoped to it. The local files `large` and `small`
+/// were written to `a` and `b=c` there, by one transaction.
+struct Team {
+    cluster: Cluster,
+    certificate: String,
+    /// The output of that transaction.
+    printed: String,
+}
+
+impl Team {
+    /// `None`: the test is skipped.
+    fn start() -> Option<Team> {
+        if !rustix::process::geteuid().is_root() {
+            crate::common::skip("only root can set quotas");
+            return None;
+        }
+        let cluster = Cluster::start_with(3, [1], &["--tls"]);
+        let directory = cluster.at(1).join("team");
+        fs::create_dir(&directory).expect("a directory");
+        xattr::set(&directory, "quota", "6M").expect("a quota");
+        let certificate = limited_key(&cluster, "key", &[]);
+
+        fs::write(cluster.outside("large"), large()).expect("a file");
+        fs::write(cluster.outside("small"), "small").expect("a file");
+        fs::set_permissions(cluster.outside("small"), PermissionsExt::from_mode(0o600)).expect("a mode");
+        let first = format!(r"txn {certificate} --if a=0 --write a=large --write b\=c=small");
+        let printed = finished(&cluster, &first).expect_success().stdout;
+        Some(Team { cluster, certificate, printed })
+    }
+
+    fn at(&self, name: &str) -> PathBuf {
+        self.cluster.at(1).join("team").join(name)
+    }
+
+    fn txn(&self, words: &str) -> Finished {
+        finished(&self.cluster, &format!("txn {} {words}", self.certificate))
+    }
+
+    fn read_only_txn(&self, words: &str) -> Finished {
+        let certificate = limited_key(&self.cluster, "reading", &["--read-only"]);
+        finished(&self.cluster, &format!("txn {certificate} {words}"))
+    }
+}
+
+/// More than one entry can carry.
+fn large() -> String {
+    "0123456".repeat(400_000)
+}
+
 /// Holds [A10].
 #[test]
-fn a_transaction_of_the_command_line_is_made_as_a_whole_or_not_at_all() {
-    if !rustix::process::geteuid().is_root() {
-        return crate::common::skip("only root can set quotas");
-    }
-    let cluster = Cluster::start_with(3, [1], &["--tls"]);
-    let (at, large) = (|name: &str| cluster.at(1).join("team").join(name), "0123456".repeat(400_000));
-    fs::create_dir(at("")).expect("a directory");
-    xattr::set(&at(""), "quota", "6M").expect("a quota");
-    let key = limited_key(&cluster, "key", &[]);
-    let txn = |words: &str| finished(&cluster, &format!("txn {key} {words}"));
-    for (name, content) in [("large", &large[..]), ("small", "small")] {
-        fs::write(cluster.outside(name), content).expect("a file");
-    }
-    fs::set_permissions(cluster.outside("small"), PermissionsExt::from_mode(0o600)).expect("a mode");
-    let printed = txn(r"--if a=0 --write a=large --write b\=c=small").expect_success().stdout;
-    let versions = ["a", "b=c"].map(|name| xattr::version(&at(name)).expect("a version"));
-    assert_eq!(printed, format!("{}\t/a\n{}\t/b=c\n", versions[0], versions[1]));
-    assert_eq!((text(&at("a")), at("b=c").metadata().expect("a stat").mode() & 0o777), (large.clone(), 0o600));
+fn a_transaction_of_the_command_line_writes_all_files_and_prints_their_versions() {
+    let Some(team) = Team::start() else { return };
+    let versions = ["a", "b=c"].map(|name| xattr::version(&team.at(name)).expect("a version"));
+    assert_eq!(team.printed, format!("{}\t/a\n{}\t/b=c\n", versions[0], versions[1]));
+    assert_eq!(text(&team.at("a")), large());
+    assert_eq!(team.at("b=c").metadata().expect("a stat").mode() & 0o777, 0o600);
+}
 
-    expect_exit(&txn("--if a=1 --rm a"), 3, &format!("/a has version {}, not 1", versions[0]));
-    expect_exit(&txn("--if-token a=1 --rm a"), 3, "/a has no exclusive lock with token 1");
-    expect_exit(&txn("--write a=small --rm missing"), 4, "cannot remove /missing");
-    expect_exit(&txn("--write c=large --write d=large"), 1, "cannot write /d: a quota");
-    expect_exit(&txn("--mv a=d --write d/e=small"), 2, "/d/e is changed after /d is renamed");
-    expect_exit(&txn("--rm ../outside"), 2, "no mount");
-    expect_exit(&txn("--rm /../outside"), 2, "'..'");
-    expect_exit(&txn("--read a=x --read a=x"), 2, "a local file of its own");
-    let reading = limited_key(&cluster, "reading", &["--read-only"]);
-    expect_exit(&finished(&cluster, &format!("txn {reading} --rm a")), 1, "may only read");
-    assert_eq!((fs::read_dir(at("")).expect("a listing").count(), text(&at("a"))), (2, large.clone()));
+/// Holds [A10].
+#[test]
+fn a_refused_transaction_says_why_and_changes_nothing() {
+    let Some(team) = Team::start() else { return };
+    let version = xattr::version(&team.at("a")).expect("a version");
+    expect_exit(&team.txn("--if a=1 --rm a"), 3, &format!("/a has version {version}, not 1"));
+    expect_exit(&team.txn("--if-token a=1 --rm a"), 3, "/a has no exclusive lock with token 1");
+    expect_exit(&team.txn("--write a=small --rm missing"), 4, "cannot remove /missing");
+    expect_exit(&team.txn("--write c=large --write d=large"), 1, "cannot write /d: a quota");
+    expect_exit(&team.txn("--mv a=d --write d/e=small"), 2, "/d/e is changed after /d is renamed");
+    expect_exit(&team.txn("--rm ../outside"), 2, "no mount");
+    expect_exit(&team.txn("--rm /../outside"), 2, "'..'");
+    expect_exit(&team.txn("--read a=x --read a=x"), 2, "a local file of its own");
+    expect_exit(&team.read_only_txn("--rm a"), 1, "may only read");
 
-    // The order of different options counts. Other names of a file show its new content.
-    fs::hard_link(at("b=c"), at("link")).expect("a link");
-    finished(&cluster, "backup --to full.tar").expect_success();
-    txn(r"--mv a=old --write a=small --rm old --write b\=c=large").expect_success();
-    finished(&cluster, &format!("txn {reading} --read a=one --read link=two")).expect_success();
-    assert_eq!([text(&cluster.outside("one")), text(&cluster.outside("two"))], ["small", &large]);
-    finished(&cluster, "backup --since full.tar --to more.tar").expect_success();
-    finished(&cluster, "restore full.tar /copy --then more.tar").expect_success();
-    assert_eq!(["a", "link"].map(|name| text(&cluster.at(1).join("copy/team").join(name))), ["small", &large]);
+    assert_eq!(fs::read_dir(team.at("")).expect("a listing").count(), 2);
+    assert_eq!(text(&team.at("a")), large());
+    team.cluster.expect_agreement();
+}
+
+#[test]
+fn the_steps_of_a_transaction_keep_their_order_and_reach_hard_links_and_backups() {
+    let Some(team) = Team::start() else { return };
+    let cluster = &team.cluster;
+    fs::hard_link(team.at("b=c"), team.at("link")).expect("a link");
+    finished(cluster, "backup --to full.tar").expect_success();
+
+    team.txn(r"--mv a=old --write a=small --rm old --write b\=c=large").expect_success();
+    team.read_only_txn("--read a=one --read link=two").expect_success();
+    assert_eq!(text(&cluster.outside("one")), "small");
+    assert_eq!(text(&cluster.outside("two")), large());
+
+    finished(cluster, "backup --since full.tar --to more.tar").expect_success();
+    finished(cluster, "restore full.tar /copy --then more.tar").expect_success();
+    let restored = cluster.at(1).join("copy/team");
+    assert_eq!(text(&restored.join("a")), "small");
+    assert_eq!(text(&restored.join("link")), large());
     cluster.expect_agreement();
 }
 
