@@ -18,7 +18,7 @@ fn shell(cluster: &Cluster, options: &str, script: &str) -> Finished {
 
 /// Holds [L11].
 #[test]
-fn a_lock_excludes_mounts_and_other_holders() {
+fn a_later_holder_gets_a_higher_token_even_on_a_new_file() {
     let cluster = Cluster::start(3, [1]);
     let token = |options| {
         shell(&cluster, options, "echo $KEELFS_LOCK_TOKEN")
@@ -30,9 +30,15 @@ fn a_lock_excludes_mounts_and_other_holders() {
     };
     let first = token("/l");
     fs::remove_file(cluster.at(1).join("l")).expect("the file that the lock has created");
-    let (shared, next) = (token("/l --shared"), token("/l --wait 0"));
+    let shared = token("/l --shared");
+    let next = token("/l --wait 0");
     assert!(first <= shared && shared < next, "{first} {shared} {next}");
+}
 
+/// Holds [L11].
+#[test]
+fn a_lock_excludes_mounts_and_other_holders() {
+    let cluster = Cluster::start(3, [1]);
     let inside = shell(&cluster, "/l", include_str!("lock/exclusive.sh"));
     expect_exit(&inside, 42, "");
     assert_eq!(inside.stdout, "input");
@@ -40,14 +46,24 @@ fn a_lock_excludes_mounts_and_other_holders() {
     expect_exit(&shell(&cluster, "/l", "kill -USR1 $$"), 128 + libc::SIGUSR1, "");
     shell(&cluster, "/l", include_str!("lock/orphan.sh")).expect_success();
     assert!(cluster.outside("held").exists(), "the lock lasts as long as any process of the command");
+}
+
+#[test]
+fn a_command_that_cannot_run_under_its_lock_gets_the_reason() {
+    let cluster = Cluster::start(3, []);
     expect_exit(&finished(&cluster, "lock /l -- ./missing"), 127, "cannot run ./missing");
     expect_exit(&finished(&cluster, "lock / -- true"), 1, "is a directory");
     expect_exit(&finished(&cluster, "lock /missing/l -- true"), 4, "no such file");
     expect_exit(&finished(&cluster, "lock /l --ttl 1s -- true"), 2, "from 2 seconds");
     expect_exit(&finished(&cluster, "lock /l --publish /l=x -- true"), 2, "it is the locked file");
     expect_exit(&finished(&cluster, "lock /k --publish /l=x --publish /missing/x=x -- true"), 4, "no such file");
+}
 
-    let file = File::open(cluster.at(1).join("l")).expect("an open");
+/// Holds [L11].
+#[test]
+fn a_waiter_times_out_or_is_interrupted_or_locks_the_file_that_is_there_in_the_end() {
+    let cluster = Cluster::start(3, [1]);
+    let file = File::create(cluster.at(1).join("l")).expect("a file");
     file.lock().expect("a lock");
     for wait in ["0", "300ms"] {
         expect_exit(&finished(&cluster, &format!("lock /l --wait {wait} -- true")), 6, "somebody else holds it");
