@@ -31,7 +31,7 @@ pub struct BackupArgs {
     pub remote: RemoteArgs,
 }
 
-/// What an increment continues.
+/// What an incremental backup continues: the log entry that an earlier backup has printed, or that backup's file.
 #[derive(Clone, Debug)]
 pub enum Since {
     Entry(u64),

@@ -58,10 +58,13 @@ pub struct TxnArgs {
     pub remote: RemoteArgs,
 }
 
-/// In the order of the command line, which the derived parsers lose between different options.
+/// The options of `txn`, in the order of the command line. clap's derived parsers lose the order between different
+/// options, so this type has a parser of its own.
 #[derive(Debug)]
 pub struct TxnItems(pub Vec<TxnItem>);
 
+/// One option of `txn`. `P` names a file of the tree: first as it was given, and later by its resolved path. A
+/// `PathBuf` is a local file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnItem<P = GivenPath> {
     IfVersion(P, u64),
@@ -73,6 +76,7 @@ pub enum TxnItem<P = GivenPath> {
 }
 
 impl<P> TxnItem<P> {
+    /// Converts each path of the tree in this item.
     pub fn map<Q>(self, mut change: impl FnMut(P) -> Q) -> TxnItem<Q> {
         match self {
             TxnItem::IfVersion(path, version) => TxnItem::IfVersion(change(path), version),
@@ -84,47 +88,75 @@ impl<P> TxnItem<P> {
         }
     }
 
-    /// In the order of [`TxnItem::map`].
+    /// The paths of the tree in this item, in the order in which [`TxnItem::map`] converts them.
     pub fn paths(self) -> Vec<P> {
-        let mut paths = Vec::new();
-        self.map(|path| paths.push(path));
-        paths
+        match self {
+            TxnItem::IfVersion(path, _)
+            | TxnItem::IfToken(path, _)
+            | TxnItem::Write(path, _)
+            | TxnItem::Remove(path)
+            | TxnItem::Read(path, _) => vec![path],
+            TxnItem::Rename(from, to) => vec![from, to],
+        }
     }
 }
 
-type Parse = fn(&OsStr) -> Result<TxnItem, String>;
+/// The description of one option of `txn`.
+struct TxnOption {
+    name: &'static str,
+    value_name: &'static str,
+    help: &'static str,
+    parse: fn(&OsStr) -> Result<TxnItem, String>,
+}
 
-/// Name, value, help and parser of each option.
-const TXN_OPTIONS: [(&str, &str, &str, Parse); 6] = [
-    ("if", "PATH=VERSION", "Only if the file has this version; 0: it must not exist", |text| {
-        numbered(text).map(|(path, version)| TxnItem::IfVersion(path, version))
-    }),
-    ("if-token", "PATH=TOKEN", "Only if the exclusive lock with this token is still held on the file", |text| {
-        numbered(text).map(|(path, token)| TxnItem::IfToken(path, token))
-    }),
-    (
-        "write",
-        "PATH=FILE",
-        "Give PATH the content of a local file (-: standard input), and its mode if PATH is new",
-        |text| pair(text).map(|(path, file)| TxnItem::Write(path, file.into())),
-    ),
-    ("mv", "FROM=TO", "Rename, and replace what is at TO", |text| {
-        pair(text).and_then(|(from, to)| Ok(TxnItem::Rename(from, GivenPath::with_optional_slash(to.as_bytes())?)))
-    }),
-    ("rm", "PATH", "Remove a file or an empty directory", |text| {
-        GivenPath::with_optional_slash(text.as_bytes()).map(TxnItem::Remove)
-    }),
-    ("read", "PATH=FILE", "Instead of changing files: copy PATH to a local file, and print its version", |text| {
-        pair(text).map(|(path, file)| TxnItem::Read(path, file.into()))
-    }),
+const TXN_OPTIONS: [TxnOption; 6] = [
+    TxnOption {
+        name: "if",
+        value_name: "PATH=VERSION",
+        help: "Only if the file has this version; 0: it must not exist",
+        parse: |text| numbered(text).map(|(path, version)| TxnItem::IfVersion(path, version)),
+    },
+    TxnOption {
+        name: "if-token",
+        value_name: "PATH=TOKEN",
+        help: "Only if the exclusive lock with this token is still held on the file",
+        parse: |text| numbered(text).map(|(path, token)| TxnItem::IfToken(path, token)),
+    },
+    TxnOption {
+        name: "write",
+        value_name: "PATH=FILE",
+        help: "Give PATH the content of a local file (-: standard input), and its mode if PATH is new",
+        parse: |text| pair(text).map(|(path, file)| TxnItem::Write(path, file.into())),
+    },
+    TxnOption {
+        name: "mv",
+        value_name: "FROM=TO",
+        help: "Rename, and replace what is at TO",
+        parse: |text| {
+            let (from, to) = pair(text)?;
+            Ok(TxnItem::Rename(from, GivenPath::with_optional_slash(to.as_bytes())?))
+        },
+    },
+    TxnOption {
+        name: "rm",
+        value_name: "PATH",
+        help: "Remove a file or an empty directory",
+        parse: |text| GivenPath::with_optional_slash(text.as_bytes()).map(TxnItem::Remove),
+    },
+    TxnOption {
+        name: "read",
+        value_name: "PATH=FILE",
+        help: "Instead of changing files: copy PATH to a local file, and print its version",
+        parse: |text| pair(text).map(|(path, file)| TxnItem::Read(path, file.into())),
+    },
 ];
 
 impl Args for TxnItems {
     fn augment_args(command: Command) -> Command {
-        let names = TXN_OPTIONS.map(|(name, ..)| name);
-        let options = TXN_OPTIONS.map(|(name, value, help, parse)| {
+        let names = TXN_OPTIONS.map(|option| option.name);
+        let options = TXN_OPTIONS.map(|TxnOption { name, value_name, help, parse }| {
             let parser = OsStringValueParser::new().try_map(move |text| parse(&text));
-            Arg::new(name).long(name).value_name(value).help(help).action(ArgAction::Append).value_parser(parser)
+            Arg::new(name).long(name).value_name(value_name).help(help).action(ArgAction::Append).value_parser(parser)
         });
         let others = names.into_iter().filter(|name| *name != "read");
         command.args(options).mut_arg("read", |read| read.conflicts_with_all(others))
@@ -137,32 +169,43 @@ impl Args for TxnItems {
 
 impl FromArgMatches for TxnItems {
     fn from_arg_matches(matches: &ArgMatches) -> Result<TxnItems, clap::Error> {
-        let given = |name| Some(matches.indices_of(name)?.zip(matches.get_many::<TxnItem>(name)?));
-        let mut items: Vec<_> = TXN_OPTIONS.into_iter().filter_map(|(name, ..)| given(name)).flatten().collect();
+        let mut items = Vec::new();
+        for TxnOption { name, .. } in TXN_OPTIONS {
+            if let (Some(positions), Some(values)) = (matches.indices_of(name), matches.get_many::<TxnItem>(name)) {
+                items.extend(positions.zip(values));
+            }
+        }
         items.sort_by_key(|(position, _)| *position);
         Ok(TxnItems(items.into_iter().map(|(_, item)| item.clone()).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        TxnItems::from_arg_matches(matches).map(|items| *self = items)
+        *self = TxnItems::from_arg_matches(matches)?;
+        Ok(())
     }
 }
 
 /// `PATH=VALUE`, split at the first `=` without a backslash before it.
 fn pair(text: &OsStr) -> Result<(GivenPath, OsString), String> {
-    let (mut path, mut rest) = (Vec::new(), text.as_bytes());
+    let mut path = Vec::new();
+    let mut rest = text.as_bytes();
     loop {
-        rest = match rest {
+        match rest {
             [] => return Err("expected a path of the tree, then =, then a value".into()),
             [b'=', value @ ..] => return Ok((GivenPath::with_optional_slash(&path)?, OsStr::from_bytes(value).into())),
-            [b'\\', byte @ b'=', more @ ..] | [byte, more @ ..] => {
-                path.push(*byte);
-                more
+            [b'\\', b'=', more @ ..] => {
+                path.push(b'=');
+                rest = more;
             }
-        };
+            [byte, more @ ..] => {
+                path.push(*byte);
+                rest = more;
+            }
+        }
     }
 }
 
+/// `PATH=NUMBER`
 fn numbered(text: &OsStr) -> Result<(GivenPath, u64), String> {
     let (path, value) = pair(text)?;
     let number = value.to_str().and_then(|digits| digits.trim().parse().ok());

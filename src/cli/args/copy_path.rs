@@ -42,11 +42,11 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// An argument.
+/// An argument of `cp`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyPath {
     pub endpoint: Endpoint,
-    /// It ends with a slash or a dot, so it can only be a directory.
+    /// The argument ends with a slash or a dot, so it can only be a directory.
     pub is_directory: bool,
     /// The name that a copy gets in another directory. `None` for `.`, `DIR/.` and the root: only the contents are
     /// copied.
@@ -75,6 +75,7 @@ impl CopyPath {
     }
 }
 
+/// Parses a local path. A colon before the first slash is refused, because that looks like `HOST:PATH`.
 fn local(bytes: &[u8]) -> Result<PathBuf, String> {
     let first = bytes.split(|byte| *byte == b'/').next().unwrap_or_default();
     match first.iter().position(|byte| *byte == b':') {

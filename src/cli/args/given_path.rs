@@ -1,4 +1,4 @@
-//! The one grammar of the paths that subcommands on the tree take.
+//! The syntax of a path in the arguments of the subcommands on the tree. `cli::resolve` finds the file that it means.
 
 use crate::client::TreePath;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
@@ -6,13 +6,15 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+/// A path as the user has given it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GivenPath {
-    /// `/dir/name` or `:/dir/name`
+    /// A path in the tree: `/dir/name` or `:/dir/name`.
     Tree(TreePath),
     /// A relative path, which must lead into a mount.
     Local(PathBuf),
-    /// A relative path where the first slash is optional: as a path of the tree, and as it was typed.
+    /// A relative path in an argument whose first slash is optional. `dir/name` may mean `/dir/name` in the tree, which
+    /// is the first field, or the local path as it was typed, which is the second.
     Either(TreePath, PathBuf),
 }
 
@@ -25,9 +27,11 @@ impl GivenPath {
         }
     }
 
-    /// For `txn` and `lock --publish`.
+    /// Parses a path of `txn` or `lock --publish`, where a path in the tree may lack its first slash.
     pub fn with_optional_slash(text: &[u8]) -> Result<GivenPath, String> {
-        Ok(match (GivenPath::new(text)?, TreePath::new(&[b"/", text].concat())) {
+        let given = GivenPath::new(text)?;
+        let with_slash = TreePath::new(&[b"/", text].concat());
+        Ok(match (given, with_slash) {
             (GivenPath::Local(typed), Ok(from_root)) => GivenPath::Either(from_root, typed),
             (given, _) => given,
         })

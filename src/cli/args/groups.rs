@@ -1,8 +1,10 @@
-//! `keelfs --help` lists the subcommands by their job. clap knows only one list.
+//! `keelfs --help` lists the subcommands in groups, by their purpose. clap knows only one list, so this file writes the
+//! template of the help.
 
 use clap::Command;
 use std::fmt::Write;
 
+/// The heading of each group, and the names of its subcommands.
 const GROUPS: [(&str, &str); 8] = [
     ("Get started", "setup invite mount umount remount cluster"),
     ("Use files on a mount", "update sync"),
@@ -14,8 +16,11 @@ const GROUPS: [(&str, &str); 8] = [
     ("Set up step by step", "keys init join serve reload"),
 ];
 
+/// Gives the top command a help that lists the groups.
 pub fn with_groups(command: Command) -> Command {
-    let (heading, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+    // In a format string, `{style}` turns a style on, and `{style:#}` turns it off.
+    let heading = *command.get_styles().get_header();
+    let literal = *command.get_styles().get_literal();
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (job, names) in GROUPS {
         let _ = writeln!(text, "\n{heading}{job}:{heading:#}");

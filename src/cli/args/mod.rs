@@ -1,6 +1,8 @@
 //! The command line as `clap` parses it, and its help texts.
 //!
-//! The help of every subcommand shows an example, because users look for one first.
+//! Each subcommand is a variant of [`Subcommand`], with a struct for its arguments. The doc comments of these variants
+//! and fields are not only for the reader of the source: clap prints them as the help, and `keelfs generate` makes the
+//! man pages from them. The help of every subcommand shows an example, because users look for one first.
 
 mod backup;
 mod bench;

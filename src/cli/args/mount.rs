@@ -78,6 +78,7 @@ pub struct MountArgs {
     /// Log file of that process [default: the journal, else syslog, else one file per mount point]
     #[arg(long, value_name = "FILE", requires = "background")]
     pub log: Option<PathBuf>,
+    // Start a new session, detached from the terminal. `--background` starts the serving process this way.
     #[arg(long, hide = true)]
     pub own_session: bool,
     /// Mount only this cluster, even if another one answers at the addresses. `keelfs cluster` recognises its mounts by
@@ -110,7 +111,7 @@ impl MountArgs {
         self.source.clone().unwrap_or_else(|| self.export.to_string())
     }
 
-    /// The directory of the keys: from `--tls`, or else from `-o`, because fstab has only options.
+    /// The certificate directory: from `--tls`, or else from `-o`, because fstab has only options.
     pub fn keys_directory(&self) -> Option<&Path> {
         let option = self.options.iter().rev().find_map(|arg| arg.strip_prefix(TLS_OPTION)).map(Path::new);
         self.tls.as_deref().or(option)

@@ -76,10 +76,13 @@ pub struct InviteArgs {
     pub remote: RemoteArgs,
 }
 
+/// Parses the name under which a certificate is listed and revoked.
 pub fn key_name(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     let is_valid = is_plain && text.len() <= NAME_BYTES_MAX && text.starts_with(char::is_alphanumeric);
-    let rule =
-        || format!("use up to {NAME_BYTES_MAX} letters, digits, dots, dashes and underscores, as in a host name");
-    is_valid.then(|| text.into()).ok_or_else(rule)
+    if is_valid {
+        Ok(text.into())
+    } else {
+        Err(format!("use up to {NAME_BYTES_MAX} letters, digits, dots, dashes and underscores, as in a host name"))
+    }
 }

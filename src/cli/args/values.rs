@@ -48,10 +48,11 @@ impl FromStr for MemberAt {
     }
 }
 
+/// Splits `NODE=VALUE`. `what` and `example` describe the value in the error message.
 fn node_and<'t>(text: &'t str, what: &str, example: &str) -> Result<(NodeId, &'t str), String> {
     let usage = || format!("expected NODE={what}, as in {example}");
-    let (node, rest) = text.split_once('=').ok_or_else(usage)?;
-    let node = node.parse().ok().filter(|n| *n > 0).ok_or_else(usage)?;
+    let (id, rest) = text.split_once('=').ok_or_else(usage)?;
+    let node = id.parse().ok().filter(|node| *node > 0).ok_or_else(usage)?;
     if rest.is_empty() { Err(usage()) } else { Ok((node, rest)) }
 }
 
@@ -61,13 +62,12 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
     node_address.resolve_blocking().map_err(|why| why.to_string())
 }
 
-/// The same for a service without a usual port: `HOST:PORT`.
+/// The address, `HOST:PORT`, of a service that has no default port.
 pub fn address_with_port(text: &str) -> Result<SocketAddr, String> {
-    if text.parse::<NodeAddress>()?.to_string().rsplit(':').next() == text.trim().rsplit(':').next() {
-        address(text)
-    } else {
-        Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700"))
-    }
+    // The parser adds the nodes' default port to an address without one, which then ends differently.
+    let completed = text.parse::<NodeAddress>()?.to_string();
+    let has_port = completed.rsplit(':').next() == text.trim().rsplit(':').next();
+    if has_port { address(text) } else { Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700")) }
 }
 
 /// A time to live, in nanoseconds; 0 clears it.
