@@ -1,3 +1,5 @@
+//! The program `keelfs`. Its code is in the library, and begins at [`keelfs::cli::main`].
+
 #[global_allocator]
 static ALLOCATOR: keelfs::node::memory::Allocator = keelfs::node::memory::Allocator;
 

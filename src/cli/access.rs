@@ -1,7 +1,10 @@
-//! A path through a mount gets no change that the mount would refuse, for being read-only or by access(2).
+//! Checks that a mount would allow a change, if the user has named the file through that mount.
 //!
-//! This prevents mistakes, and is no protection: the subcommand sends its change to the nodes, which check only the
-//! certificate.
+//! Subcommands send their changes straight to the nodes, which check only the certificate. For example, `keelfs rm
+//! note` in a read-only mount would remove the file, although `rm note` fails there. So the subcommand first asks the
+//! mount with access(2) whether the caller may write to the directory.
+//!
+//! This prevents mistakes, and is no protection: a path in the tree, such as `/app/note`, is not checked.
 
 use crate::cli::args::GivenPath;
 use crate::cli::resolve;
@@ -30,30 +33,39 @@ pub enum Change {
     UnlinkAll,
 }
 
+/// Fails if `given` leads through a mount that would refuse this change. `path` is the same file in the tree.
 pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: Change) -> ExitResult {
     let Some(typed) = resolve::through_mount(remote, given, path).await? else { return Ok(()) };
+
     // A large tree takes long, so each directory has the whole time limit.
-    let mut left = ask(remote, path, Path::new(".").join(typed), move |local| check_top(local, change))?;
-    while let Some(directory) = left.pop() {
-        left.extend(ask(remote, path, directory, check_entries)?);
+    let top = Path::new(".").join(typed);
+    let mut unchecked = run_step(remote, path, top, move |local| check_top(local, change))?;
+    while let Some(directory) = unchecked.pop() {
+        let subdirectories = run_step(remote, path, directory, check_entries)?;
+        unchecked.extend(subdirectories);
     }
     Ok(())
 }
 
-/// A directory that gets another parent changes too, because it has the entry `..`.
+/// Checks the source of a move. `given` is the argument that names `from`.
 pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to: &TreePath) -> ExitResult {
     check(remote, given, from, Change::Unlink).await?;
-    if from.as_ref().parent() != to.as_ref().parent()
-        && !matches!(given, GivenPath::Tree(_))
-        && remote.tree().await?.metadata(from).await.is_ok_and(|found| found.is_dir())
-    {
+
+    let keeps_parent = from.as_ref().parent() == to.as_ref().parent();
+    if keeps_parent || matches!(given, GivenPath::Tree(_)) {
+        return Ok(());
+    }
+    // A directory that gets another parent changes too, because it has the entry `..`.
+    let is_directory = remote.tree().await?.metadata(from).await.is_ok_and(|found| found.is_dir());
+    if is_directory {
         check(remote, given, from, Change::Write).await?;
     }
     Ok(())
 }
 
-/// Run one step of the check of `path`, on a mount that may never answer.
-fn ask(
+/// Runs one step of the check of `path` with a time limit, because the mount may never answer. The step checks `local`,
+/// and returns the directories whose entries must be checked next.
+fn run_step(
     remote: &Remote,
     path: &TreePath,
     local: PathBuf,
@@ -77,25 +89,31 @@ fn ask(
     })
 }
 
-/// Returns the path itself, if the change also reaches below it.
+/// Checks the path that the user has named. Returns that path if it is a directory and the change also reaches below
+/// it, and otherwise nothing.
 fn check_top(local: &Path, change: Change) -> io::Result<Vec<PathBuf>> {
     let file = local.symlink_metadata().ok();
     let is_link = file.as_ref().is_some_and(|file| file.is_symlink());
     let change = if change == Change::Restore && !local.is_dir() { Change::Unlink } else { change };
     let is_write = matches!(change, Change::Write | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
-    // Some subcommands write a link itself, and others its target.
-    if file.is_none() || is_unlink || (is_write && is_link) {
-        local.ancestors().skip(1).find(|above| above.exists()).map_or(Ok(()), check_writable)?;
+
+    // Some subcommands write a link itself, and others its target. So for a link, both must be allowed.
+    let may_replace_link = is_write && is_link;
+    let changes_parent = file.is_none() || is_unlink || may_replace_link;
+    if changes_parent && let Some(parent) = local.ancestors().skip(1).find(|above| above.exists()) {
+        check_writable(parent)?;
     }
     if is_write {
         check_writable(local)?;
     }
+
     let is_recursive = change == Change::Restore || (change == Change::UnlinkAll && !is_link);
-    Ok(Vec::from_iter((is_recursive && local.is_dir()).then(|| local.into())))
+    Ok(if is_recursive && local.is_dir() { vec![local.into()] } else { Vec::new() })
 }
 
-/// Returns the subdirectories. As for rm(1), an empty directory need not be writable.
+/// Checks that the entries of a directory may be changed, and returns its subdirectories. As for rm(1), an empty
+/// directory need not be writable.
 fn check_entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut entries = directory.read_dir()?.peekable();
     if entries.peek().is_some() {

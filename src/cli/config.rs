@@ -1,8 +1,8 @@
 //! The settings of a node in a file, for `keelfs serve --config FILE`.
 //!
-//! Each flag of `serve` has a key with its name. The file is translated into flags, and these are parsed like all
-//! others. So both have the same syntax and the same errors, and a new flag has a key at once. A flag on the command
-//! line wins over the file.
+//! Each flag of `serve` has a key with its name. The file is translated into flags, which clap parses like all others:
+//! the line `scrub-rate = "4M"` becomes `--scrub-rate=4M`. So keys and flags have the same syntax and the same errors,
+//! and a new flag has a key at once. A flag on the command line wins over the file.
 //!
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
@@ -14,12 +14,10 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
 use std::any::TypeId;
-use std::borrow::Cow;
 use std::error::Error;
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::path::Path;
-use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 const SERVE: &str = "serve";
@@ -28,11 +26,13 @@ const CONFIG: &str = "config";
 /// Columns of the comments in the default file.
 const COMMENT_WIDTH: usize = 100;
 /// The settings of the package that differ from the defaults of `serve`.
-const OF_PACKAGE: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
+const PACKAGE_SETTINGS: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
 
 /// A key of the file with its value, as flags of `serve`.
 struct Setting {
+    /// clap's id of the flag.
     id: String,
+    /// One word for each value. A switch that is off has none.
     argv: Vec<OsString>,
 }
 
@@ -50,34 +50,40 @@ pub fn load(file: &Path) -> ExitResult<Settings> {
     Ok(Settings { data, listen, tls, mount, options })
 }
 
+/// Parses the command line `argv` together with the settings in `file`.
 fn with_file(file: &Path, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
     let text =
         read(file).map_err(|why| ExitError::setup(format!("cannot read {}: {}", file.display(), plain(&why))))?;
-    let settings = settings(&text).map_err(|Wrong { at, why }| {
-        let line = text[..at.min(text.len())].matches('\n').count() + 1;
+    let settings = parse_settings(&text).map_err(|FileError { offset, why }| {
+        let line = text[..offset.min(text.len())].matches('\n').count() + 1;
         ExitError::setup(format!("cannot use {}: line {line}: {why}", file.display()))
     })?;
-    with_settings(argv, settings).map_err(|why| {
-        let why = why.to_string();
-        let first_paragraph: Vec<&str> = why.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-        let why = first_paragraph
-            .join(" ")
-            .trim_start_matches("error: ")
-            .replace("required arguments", "settings")
-            .replace("--", "");
+    with_settings(argv, settings).map_err(|error| {
+        let why = reworded_for_file(&error);
         ExitError::setup(format!("cannot use {}: {why}", file.display()))
     })
 }
 
+/// The first paragraph of an error of clap, on one line, and about settings instead of flags.
+fn reworded_for_file(error: &clap::Error) -> String {
+    let text = error.to_string();
+    let first_paragraph: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+    let line = first_paragraph.join(" ");
+    line.trim_start_matches("error: ").replace("required arguments", "settings").replace("--", "")
+}
+
+/// Inserts the settings that `argv` lacks after the word `serve`, and parses the result.
 fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
     let given = CommandLine::command().try_get_matches_from(&argv)?;
     let is_given = |id: &str| {
         given.subcommand().is_some_and(|(_, of_serve)| of_serve.value_source(id) == Some(ValueSource::CommandLine))
     };
-    let of_file = settings.into_iter().filter(|setting| !is_given(&setting.id)).flat_map(|setting| setting.argv);
-    let subcommand = argv.iter().position(|arg| arg == SERVE).map_or(argv.len(), |at| at + 1);
-    let of_file: Vec<OsString> = of_file.collect();
-    argv.splice(subcommand..subcommand, of_file);
+    let missing = settings.into_iter().filter(|setting| !is_given(&setting.id));
+    let flags_of_file: Vec<OsString> = missing.flat_map(|setting| setting.argv).collect();
+
+    let after_serve = argv.iter().position(|arg| arg == SERVE).map_or(argv.len(), |at| at + 1);
+    argv.splice(after_serve..after_serve, flags_of_file);
+
     let matches = CommandLine::command().try_get_matches_from(&argv)?;
     match CommandLine::from_arg_matches(&matches)?.subcommand {
         Subcommand::Serve(args) => Ok(args),
@@ -86,40 +92,49 @@ fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<Serv
 }
 
 /// What is wrong in the file, and at which byte.
-struct Wrong {
-    at: usize,
+struct FileError {
+    offset: usize,
     why: String,
 }
 
-fn settings(text: &str) -> Result<Vec<Setting>, Wrong> {
+fn parse_settings(text: &str) -> Result<Vec<Setting>, FileError> {
     let serve = serve();
-    let table = DeTable::parse(text)
-        .map_err(|why| Wrong { at: why.span().map_or(0, |span| span.start), why: why.message().to_owned() })?;
-    let setting = |(name, value): (&Spanned<Cow<str>>, &Spanned<DeValue>)| {
-        let (name, at) = (name.get_ref().as_ref(), name.span().start);
-        let wrong = |why| Wrong { at, why };
-        let arg = keys(&serve).find(|arg| key(arg) == name).ok_or_else(|| {
-            let known: Vec<_> = keys(&serve).map(key).collect();
-            wrong(format!("there is no setting {name:?}; the settings are {}", known.join(", ")))
-        })?;
-        let argv = argv(arg, value.get_ref()).ok_or_else(|| wrong(format!("{name} must be {}", expected(arg))))?;
-        check(&serve, &argv).map_err(|why| wrong(format!("{name}: {why}")))?;
-        Ok(Setting { id: arg.get_id().to_string(), argv })
-    };
-    table.get_ref().iter().map(setting).collect()
+    let table = DeTable::parse(text).map_err(|error| FileError {
+        offset: error.span().map_or(0, |span| span.start),
+        why: error.message().to_owned(),
+    })?;
+
+    let mut settings = Vec::new();
+    for (name, value) in table.get_ref().iter() {
+        let setting = parse_setting(&serve, name.get_ref(), value.get_ref());
+        settings.push(setting.map_err(|why| FileError { offset: name.span().start, why })?);
+    }
+    Ok(settings)
 }
 
+/// Translates one key of the file and its value into flags.
+fn parse_setting(serve: &Command, name: &str, value: &DeValue) -> Result<Setting, String> {
+    let Some(arg) = flags_with_key(serve).find(|arg| key(arg) == name) else {
+        let known: Vec<_> = flags_with_key(serve).map(key).collect();
+        return Err(format!("there is no setting {name:?}; the settings are {}", known.join(", ")));
+    };
+    let argv = argv(arg, value).ok_or_else(|| format!("{name} must be {}", expected(arg)))?;
+    check(serve, &argv).map_err(|why| format!("{name}: {why}"))?;
+    Ok(Setting { id: arg.get_id().to_string(), argv })
+}
+
+/// clap's description of the subcommand `serve`.
 fn serve() -> Command {
     let line = CommandLine::command();
     line.find_subcommand(SERVE).cloned().unwrap_or_default()
 }
 
 /// The flags of `serve` that have a key.
-fn keys(serve: &Command) -> impl Iterator<Item = &Arg> {
+fn flags_with_key(serve: &Command) -> impl Iterator<Item = &Arg> {
     serve.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG)
 }
 
-/// The name of the flag; `-o` has only a letter, and its key is `options`.
+/// The key of a flag in the file, which is its long name. `-o` has only a letter, and its key is `options`.
 fn key(arg: &Arg) -> &str {
     arg.get_long().unwrap_or(arg.get_id().as_str())
 }
@@ -136,6 +151,7 @@ fn is_list(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
 
+/// The type of value that the key of this flag takes, for an error message.
 fn expected(arg: &Arg) -> &'static str {
     match arg {
         _ if is_switch(arg) => "true or false",
@@ -147,8 +163,10 @@ fn expected(arg: &Arg) -> &'static str {
 
 /// The words that give this flag this value. `None`: the value has the wrong type.
 fn argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
-    let flag =
-        arg.get_long().map_or_else(|| format!("-{}", arg.get_short().unwrap_or_default()), |long| format!("--{long}"));
+    let flag = match arg.get_long() {
+        Some(long) => format!("--{long}"),
+        None => format!("-{}", arg.get_short().unwrap_or_default()),
+    };
     match value {
         DeValue::Boolean(is_on) if is_switch(arg) => Some(if *is_on { vec![flag.into()] } else { Vec::new() }),
         _ if is_switch(arg) => None,
@@ -179,13 +197,14 @@ pub fn template() -> String {
     let mut text = "# The settings of this machine's node, which keelfs.service uses. Each one has the name of a flag of `keelfs serve`.\n\
                     # After a change: systemctl restart keelfs\n"
         .to_owned();
-    for arg in keys(&serve()) {
-        let (key, help) = (key(arg), arg.get_help().map(ToString::to_string).unwrap_or_default());
+    for arg in flags_with_key(&serve()) {
+        let key = key(arg);
+        let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         text.push('\n');
         for line in wrapped(&help) {
             let _ = writeln!(text, "# {line}");
         }
-        let _ = match OF_PACKAGE.iter().find(|(name, _)| *name == key) {
+        let _ = match PACKAGE_SETTINGS.iter().find(|(name, _)| *name == key) {
             Some((_, value)) => writeln!(text, "{key} = {value:?}"),
             None => writeln!(text, "# {key} = {}", example(arg)),
         };
@@ -193,7 +212,7 @@ pub fn template() -> String {
     text
 }
 
-/// The default, or the form of the value.
+/// The value that the template shows for a flag: its default, or else the form of its value, such as `"DIR"`.
 fn example(arg: &Arg) -> String {
     let default = arg.get_default_values().first().map(|value| value.to_string_lossy().into_owned());
     let form = || arg.get_value_names().and_then(|names| Some(names.first()?.to_string())).unwrap_or_default();
@@ -205,6 +224,7 @@ fn example(arg: &Arg) -> String {
     }
 }
 
+/// Breaks a text into lines for the comments of the template.
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
@@ -275,11 +295,11 @@ mod tests {
     #[test]
     fn the_template_names_every_flag_and_can_be_used() {
         let template = template();
-        for arg in keys(&serve()) {
+        for arg in flags_with_key(&serve()) {
             assert!(
                 template.contains(&format!("\n{} = ", key(arg))) || template.contains(&format!("\n# {} = ", key(arg)))
             );
         }
-        assert_eq!(parse(&template, "keelfs serve").unwrap().mount.as_deref(), Some(Path::new(OF_PACKAGE[1].1)));
+        assert_eq!(parse(&template, "keelfs serve").unwrap().mount.as_deref(), Some(Path::new(PACKAGE_SETTINGS[1].1)));
     }
 }

@@ -1,4 +1,15 @@
 //! Finds the cluster, and the node of this machine, that the arguments of a subcommand mean.
+//!
+//! A subcommand usually names no cluster. It uses the first of these that exists:
+//!
+//! 1. The nodes in `--node`, the trial cluster in `--dir`, or the nodes in `KEELFS_NODES`. A trial cluster is one that
+//!    `keelfs cluster` runs on this machine.
+//! 2. The trial cluster in `./cluster`.
+//! 3. The cluster in the settings of this machine.
+//! 4. The cluster of the mount that contains the working directory.
+//!
+//! For example, on a machine with a node, `keelfs status` shows that node's cluster, even in a mount of another
+//! cluster. The user may not expect that, so a warning says which cluster is used.
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
@@ -18,23 +29,29 @@ use std::sync::Once;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A mount that waits for its majority would not tell whether it contains `./cluster`.
+/// How long to look for `./cluster` in a mount. A mount that waits for its majority would not answer.
 const LOOK_TIME: Duration = Duration::from_secs(1);
 
-/// From `--node` or `--dir`, else from KEELFS_NODES, else from `./cluster`, else from the settings of this machine, else
-/// from the mount of the working directory.
+/// Finds the cluster, in the order that the module's comment lists.
 pub fn cluster(args: &RemoteArgs) -> ExitResult<Remote> {
-    named(args)?.map_or_else(|| nearest(args, None, None), Ok)
+    match named(args)? {
+        Some(remote) => Ok(remote),
+        None => nearest(args, None, None),
+    }
 }
 
-/// The same for a subcommand of this machine's node. Named nodes are reached with its keys, unless there are
-/// others.
+/// Finds the cluster for a subcommand of this machine's node. Named nodes are reached with that node's certificate,
+/// unless the user gives another one.
 pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Remote> {
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
-    named(&with_keys)?.map_or_else(|| nearest(args, Some(local), None), Ok)
+    match named(&with_keys)? {
+        Some(remote) => Ok(remote),
+        None => nearest(args, Some(local), None),
+    }
 }
 
-/// The same for a subcommand with a path in this mount. `has_only_local_paths`: no path depends on the usual order.
+/// Finds the cluster for a subcommand with a path in `mount`. If all its paths are local paths, the mount's cluster
+/// comes right after a named one. Otherwise a path in the tree must mean what it always does, so the usual order holds.
 pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: bool) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -43,25 +60,30 @@ pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: 
     }
 }
 
+/// The cluster that `--node`, `--dir` or `KEELFS_NODES` names.
 fn named(args: &RemoteArgs) -> ExitResult<Option<Remote>> {
     let nodes = match (&args.node, &args.dir) {
         (Some(nodes), _) => Some(nodes.clone()),
         (None, Some(dir)) => return ClusterDir::load(dir)?.remote(args.timeout).map(Some),
         (None, None) => nodes_of_environment()?,
     };
-    nodes.map(|nodes| at(&nodes, Uuid::nil(), args)).transpose()
+    nodes.map(|nodes| of_nodes(&nodes, Uuid::nil(), args)).transpose()
 }
 
-/// `cluster` is nil for any cluster that responds at the addresses.
-fn at(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Remote> {
-    let keys = args.tls.clone().or_else(|| keys_for(nodes));
-    let keys = client::load_keys(keys.as_deref())?;
+/// The cluster of these nodes. If `cluster` is nil, any cluster that responds at their addresses is accepted.
+fn of_nodes(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Remote> {
+    let keys_directory = args.tls.clone().or_else(|| keys_for(nodes));
+    let keys = client::load_keys(keys_directory.as_deref())?;
     Remote::to(look_up(nodes)?, cluster, keys, args.timeout)
 }
 
-fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> ExitResult<Remote> {
-    let around = Mount::of_working_directory();
-    if has_default_directory(around.as_ref()) {
+/// The cluster to use if none is named: steps 2 to 4 of the module's list.
+///
+/// `local` takes the place of the package's node. `path_mount` is the mount of a path in the arguments, which counts if
+/// the working directory is in no mount.
+fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>) -> ExitResult<Remote> {
+    let working_mount = Mount::of_working_directory();
+    if has_default_directory(working_mount.as_ref()) {
         if args.tls.is_some() {
             return Err(ExitError::usage(format!(
                 "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
@@ -72,14 +94,15 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> E
         warn_of_hidden_cluster(&trial);
         return trial.remote(args.timeout);
     }
+
     let local = match local {
         Some(local) => local,
         None => &node_of_package()?,
     };
-    if let Some(mount) = around.as_ref().or(mount) {
+    if let Some(mount) = working_mount.as_ref().or(path_mount) {
         match (local.cluster()?, &mount.origin) {
             (None, _) if let Some(remote) = shown_by(mount, args)? => return Ok(remote),
-            (Some((own, _)), Some(shown)) if !own.is_nil() && own.as_u128() != shown.cluster => {
+            (Some((own, _)), Some(origin)) if !own.is_nil() && own.as_u128() != origin.cluster => {
                 let point = shell_word(&mount.entry.path);
                 warn(&format!("this command uses the cluster of this machine, not that of {point}; see --node"));
             }
@@ -89,7 +112,8 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, mount: Option<&Mount>) -> E
     Remote::of_machine(local, args.tls.as_deref(), args.timeout)
 }
 
-/// A forgotten trial cluster in root's home would otherwise answer for the real one, unnoticed.
+/// Warns if the trial cluster hides the cluster of this machine. A forgotten trial cluster in root's home would
+/// otherwise answer for the real one, unnoticed.
 fn warn_of_hidden_cluster(trial: &ClusterDir) {
     // Some subcommands look for their cluster again and again.
     static WARNED: Once = Once::new();
@@ -107,7 +131,8 @@ fn warn_of_hidden_cluster(trial: &ClusterDir) {
     }
 }
 
-/// The cluster of a mount, with the keys that the caller would have for it anyway.
+/// The cluster that a mount shows, with the certificate that the caller would use for that cluster anyway. `None`: the
+/// mount does not tell its cluster, or the certificate needs root.
 fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
     let has_keys = client::keys_directory(args.tls.as_deref())?.is_some();
     if !has_keys && let Some(trial) = trial_cluster_of(mount) {
@@ -119,30 +144,33 @@ fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
         return Ok(None);
     }
     let nodes = NodeList(origin.nodes.iter().map(|node| (*node).into()).collect());
-    at(&nodes, Uuid::from_u128(origin.cluster), args).map(Some)
+    of_nodes(&nodes, Uuid::from_u128(origin.cluster), args).map(Some)
 }
 
-/// For `keelfs cluster`: the cluster in this directory. By default, also the one in whose mount the caller works.
+/// For `keelfs cluster`: the trial cluster in `dir`. If `dir` is the default and contains none, and the caller works in
+/// a mount, this is the trial cluster of that mount.
 pub fn trial_cluster(dir: &Path) -> ExitResult<ClusterDir> {
-    let around = (dir == Path::new(DEFAULT_DIR)).then(Mount::of_working_directory).flatten();
-    match around.filter(|mount| !has_default_directory(Some(mount))) {
-        Some(mount) => trial_cluster_of(&mount).ok_or_else(|| {
+    let working_mount = if dir == Path::new(DEFAULT_DIR) { Mount::of_working_directory() } else { None };
+    match working_mount {
+        Some(mount) if !has_default_directory(Some(&mount)) => trial_cluster_of(&mount).ok_or_else(|| {
             ExitError::failed("the working directory is in a mount of keelfs: name the cluster's directory with --dir")
         }),
-        None => ClusterDir::load(dir),
+        _ => ClusterDir::load(dir),
     }
 }
 
-/// `around`: the mount of the working directory.
-fn has_default_directory(around: Option<&Mount>) -> bool {
+/// Whether `./cluster` contains a trial cluster. `working_mount` is the mount of the working directory.
+fn has_default_directory(working_mount: Option<&Mount>) -> bool {
     let exists = || ClusterDir::exists(DEFAULT_DIR.as_ref());
-    if around.is_some() { within(LOOK_TIME, exists) == Some(true) } else { exists() }
+    if working_mount.is_some() { within(LOOK_TIME, exists) == Some(true) } else { exists() }
 }
 
-/// The trial cluster whose directory is beside the mount point. Another user could have put anything there.
+/// The trial cluster that a mount shows, if the cluster's directory is beside the mount point.
 fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
     let dir = mount.entry.path.parent()?.join(DEFAULT_DIR);
-    let trial = within(HINT_TIME, move || ClusterDir::load(&dir).ok().filter(ClusterDir::is_own))??;
+    // Another user could have put anything there.
+    let load_own = move || ClusterDir::load(&dir).ok().filter(ClusterDir::is_own);
+    let trial = within(HINT_TIME, load_own).flatten()?;
     let is_shown = match &mount.origin {
         Some(origin) => origin.cluster == trial.config.cluster.as_u128(),
         None => trial.nodes().any(|node| node.mount.as_ref() == Some(&mount.entry.path)),
@@ -150,26 +178,38 @@ fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
     is_shown.then_some(trial)
 }
 
-/// The file of the package describes one node. It does not count if `--data` names another.
+/// The node of this machine that `--config` and `--data` mean.
+///
+/// Without `--config`, the package's file of settings is read. That file describes one node, so it is ignored if
+/// `--data` names another node.
 pub fn node(args: &LocalArgs) -> ExitResult<Local> {
-    let of_package = || Some(PathBuf::from(SETTINGS)).filter(|file| File::open(file).is_ok());
-    let file = args.config.clone().or_else(of_package);
-    let settings = file.map(|file| config::load(&file).map(|settings| (file, settings)));
-    let is_other = |data: &Path| args.config.is_none() && args.data.as_ref().is_some_and(|named| !is_same(named, data));
-    let settings = match settings {
-        Some(Ok((_, settings))) if is_other(&settings.data) => None,
-        Some(Err(_)) if is_other(Path::new(DATA_DIRECTORY)) => None,
-        settings => settings.transpose()?,
+    let file_of_package = || Some(PathBuf::from(SETTINGS)).filter(|file| File::open(file).is_ok());
+    let names_other_node =
+        |data: &Path| args.config.is_none() && args.data.as_ref().is_some_and(|named| !is_same(named, data));
+
+    let settings = match args.config.clone().or_else(file_of_package) {
+        Some(file) => match config::load(&file) {
+            Ok(settings) if names_other_node(&settings.data) => None,
+            Ok(settings) => Some((file, settings)),
+            Err(_) if names_other_node(Path::new(DATA_DIRECTORY)) => None,
+            Err(error) => return Err(error),
+        },
+        None => None,
     };
-    let data = args.data.clone().or_else(|| Some(settings.as_ref()?.1.data.clone()));
-    Ok(Local { data: data.unwrap_or_else(|| DATA_DIRECTORY.into()), settings })
+    let data = match (&args.data, &settings) {
+        (Some(data), _) => data.clone(),
+        (None, Some((_, settings))) => settings.data.clone(),
+        (None, None) => DATA_DIRECTORY.into(),
+    };
+    Ok(Local { data, settings })
 }
 
+/// The node that the package's file of settings describes.
 pub fn node_of_package() -> ExitResult<Local> {
     node(&LocalArgs { data: None, config: None })
 }
 
-/// The keys of this machine, if one of these nodes belongs to its cluster.
+/// The certificate directory of this machine, if one of these nodes belongs to this machine's cluster.
 pub fn keys_for(nodes: &NodeList) -> Option<PathBuf> {
     node_of_package().ok()?.keys_for(nodes)
 }

@@ -1,4 +1,8 @@
-//! An absolute path begins at the root of the tree. If it also leads into a mount, its user may have meant that file.
+//! Suggests a path in the tree to a user who has given an absolute local path.
+//!
+//! An absolute path begins at the root of the tree. For example, if the tree is mounted at `/srv/shared`, then
+//! `keelfs read /srv/shared/note` fails, because the file's path in the tree is `/note`. The user must not conclude
+//! that the file is gone, so the error ends with "did you mean /note?".
 
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::args::{GivenPath, RemoteArgs, TxnItem};
@@ -11,35 +15,58 @@ use crate::machine::remote::Remote;
 use clap::{ArgMatches, FromArgMatches};
 use std::ffi::OsString;
 
-/// For any subcommand that has failed. Nobody should think that a file is gone, because its path was given through a
-/// mount.
+/// The hint for any subcommand that has failed. `None`: none of its absolute paths leads into a mount of its cluster.
 pub fn after_failure(matches: &ArgMatches) -> Option<String> {
     if let Some((_, inner)) = matches.subcommand() {
         return after_failure(inner);
     }
     let paths = absolute_paths(matches);
+    if paths.is_empty() {
+        return None;
+    }
     // Each subcommand with such paths has the arguments of a cluster.
-    let args = paths.first().and_then(|_| RemoteArgs::from_arg_matches(matches).ok())?;
-    let args = RemoteArgs { timeout: args.timeout.min(HINT_TIME), ..args };
-    let found: Vec<_> = paths.iter().map_while(|path| MountedPath::find(path.as_ref(), args.timeout).ok()).collect();
-    let found: Vec<_> = paths.into_iter().zip(found).filter_map(|(path, found)| Some((path, found?))).collect();
-    found.first()?;
-    block_on(async { Ok(did_you_mean(&find::cluster(&args)?, &found).await) }).ok()?
+    let mut args = RemoteArgs::from_arg_matches(matches).ok()?;
+    args.timeout = args.timeout.min(HINT_TIME);
+
+    let mut in_mounts = Vec::new();
+    for path in paths {
+        match MountedPath::find(path.as_ref(), args.timeout) {
+            Ok(Some(mounted)) => in_mounts.push((path, mounted)),
+            Ok(None) => {}
+            Err(_) => break,
+        }
+    }
+    if in_mounts.is_empty() {
+        return None;
+    }
+
+    let hint = block_on(async {
+        let remote = find::cluster(&args)?;
+        Ok(did_you_mean(&remote, &in_mounts).await)
+    });
+    hint.ok().flatten()
 }
 
+/// The hint for one absolute path.
 pub async fn for_path(remote: &Remote, path: &TreePath) -> Option<String> {
-    did_you_mean(remote, &[(path.clone(), MountedPath::if_known(path.as_ref())?)]).await
+    let mounted = MountedPath::if_known(path.as_ref())?;
+    did_you_mean(remote, &[(path.clone(), mounted)]).await
 }
 
+/// `paths` has each path as the user gave it, and where the same text leads as a local path.
 async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Option<String> {
     let mut words = Vec::new();
-    for (path, found) in paths {
-        let meant = resolve::in_tree(remote, path.as_ref(), found).await.ok().filter(|meant| meant != path);
-        words.extend(meant.map(|meant| shell_word(meant.to_string().as_ref())));
+    for (path, mounted) in paths {
+        if let Ok(meant) = resolve::in_tree(remote, path.as_ref(), mounted).await
+            && meant != *path
+        {
+            words.push(shell_word(meant.to_string().as_ref()));
+        }
     }
     (!words.is_empty()).then(|| format!("did you mean {}?", words.join(" and ")))
 }
 
+/// The paths in the tree among a subcommand's arguments, which are found by their types.
 fn absolute_paths(matches: &ArgMatches) -> Vec<TreePath> {
     let mut given: Vec<GivenPath> = values(matches).collect();
     given.extend(values::<(GivenPath, OsString)>(matches).map(|(path, _)| path));

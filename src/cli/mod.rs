@@ -1,8 +1,13 @@
 //! The command line: it parses the arguments, calls the library or the module `machine`, and prints the result.
 //!
 //! Each subcommand is one function that takes its parsed arguments and the [`Output`]. It succeeds, or fails with an
-//! [`ExitError`](crate::node::ExitError), which carries the exit code. Each layer uses only itself and the layers above
-//! it.
+//! [`ExitError`], which carries the exit code.
+//!
+//! For example, `keelfs rm note` is parsed into `RmArgs`, and passed to `names::rm`. That function lets `resolve` find
+//! the cluster and the file's path in the tree, lets `access` check that the mount would allow the removal, and calls
+//! the library. If it fails, [`main`] prints the error, and ends with the error's exit code.
+//!
+//! Each layer uses only itself and the layers above it.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
@@ -29,7 +34,7 @@ mod paths;
 mod resolve;
 
 use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitResult};
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::lock::guard;
 use crate::machine::process::runtime::block_on;
 use crate::machine::process::system_log::LogWriter;
@@ -37,7 +42,7 @@ use crate::machine::process::trace;
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand};
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use coordinate::{lock, txn, watch};
 use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, ttl, verify};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
@@ -49,34 +54,44 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     let argv: Vec<_> = std::env::args_os().collect();
     if let Some(args) = mount::helper::parse(&argv) {
-        trace::start("warn", None, false);
+        let must_not_wait = false;
+        trace::start("warn", None, must_not_wait);
         return mount::helper::run(args);
     }
+
     let matches = args::groups::with_groups(CommandLine::command()).get_matches_from(argv);
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output { json: line.json };
+
+    // A node or a mount must not stand still because nobody reads its log.
     let must_not_wait = matches!(line.subcommand, Subcommand::Serve(_) | Subcommand::Mount(_));
     trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), must_not_wait);
-    let serves = matches!(line.subcommand, Subcommand::Serve(_));
+
+    let is_serve = matches!(line.subcommand, Subcommand::Serve(_));
     match run(line.subcommand, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(mut error) => {
-            // Only a supervisor needs this code.
-            if error.exit == Exit::Setup && !serves {
+            // Only the supervisor of a node needs the exit code for a wrong setup.
+            if error.exit == Exit::Setup && !is_serve {
                 error.exit = Exit::Failed;
             }
-            if matches!(error.exit, Exit::NotFound | Exit::Failed)
-                && let Some(hint) = hints::after_failure(&matches)
-            {
-                error.message += &format!("; {hint}");
-            }
-            // Without a message, the subcommand has printed the reason as its result.
-            if !error.message.is_empty() {
-                output.error(&error);
-            }
-            error.exit.into()
+            report_failure(error, &matches, output)
         }
     }
+}
+
+/// Prints the error of a subcommand, with a hint about its paths if there is one, and returns the exit code.
+fn report_failure(mut error: ExitError, matches: &ArgMatches, output: Output) -> ExitCode {
+    if matches!(error.exit, Exit::NotFound | Exit::Failed)
+        && let Some(hint) = hints::after_failure(matches)
+    {
+        error.message += &format!("; {hint}");
+    }
+    // Without a message, the subcommand has printed the reason as its result.
+    if !error.message.is_empty() {
+        output.error(&error);
+    }
+    error.exit.into()
 }
 
 fn run(subcommand: Subcommand, output: Output) -> ExitResult {
@@ -136,8 +151,13 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
 /// Where this subcommand writes its log; `None`: to standard error.
 fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     let Subcommand::Mount(args) = subcommand else { return None };
-    let writer = LogWriter::to(args.log_to.as_deref()?);
-    writer.inspect_err(|why| warn(&why.to_string())).ok()
+    match LogWriter::to(args.log_to.as_deref()?) {
+        Ok(writer) => Some(writer),
+        Err(why) => {
+            warn(&why.to_string());
+            None
+        }
+    }
 }
 
 /// A server logs `info`, all other subcommands `warn`.

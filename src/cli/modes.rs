@@ -1,5 +1,8 @@
 //! The owners and modes of copies, as with cp(1): a new file gets the mode of its source without the umask, and an
 //! existing one keeps what it has.
+//!
+//! A copy to this machine is first written to a hidden file beside its target ([`copy_beside`]), so that a failed copy
+//! leaves the target as it was. [`install`] then puts the complete copy in the target's place.
 
 use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr, listxattr};
@@ -10,7 +13,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// The mode of a local file, or of standard input for `-`.
+/// The permissions of a local source file. Standard input (`-`), and whatever is no regular file, count as 0666.
 pub fn of_source(source: &Path) -> u32 {
     let file = source.metadata().ok().filter(|file| file.is_file() && source != "-");
     file.map_or(0o666, |file| file.mode() & 0o777)
@@ -24,12 +27,20 @@ pub fn target(path: &Path) -> Result<PathBuf> {
     }
 }
 
-/// A hidden file for the content of a target. The kernel gives that of a new one its mode, as it would for cp(1).
+/// Creates the hidden file that receives the new content of `target`.
+///
+/// If the target does not exist, the file is created with the mode of the source, from which the kernel removes the
+/// umask, as it would for cp(1). Otherwise the file is private until [`install`].
 pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
     let mode = match target.symlink_metadata() {
-        // It may be the last copy of a read-only source.
-        Ok(old) if old.is_file() && old.uid() == geteuid().as_raw() && old.nlink() == 1 => 0o600,
-        Ok(old) if old.is_file() => access(target, Access::WRITE_OK).map(|()| 0o600)?,
+        Ok(old) if old.is_file() => {
+            // The caller's own file need not be writable: it may be an earlier copy of a read-only source.
+            let is_own = old.uid() == geteuid().as_raw() && old.nlink() == 1;
+            if !is_own {
+                access(target, Access::WRITE_OK)?;
+            }
+            0o600
+        }
         Ok(old) if !old.is_symlink() => return Err(Error::other("it exists and is not a regular file")),
         _ => source_mode & 0o777,
     };
@@ -37,41 +48,53 @@ pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
     hidden_beside(target, create)
 }
 
-/// Create something under a hidden name. It is removed unless it is persisted.
+/// Creates a file or a link under a hidden name in the directory of `target`. It is removed unless it is persisted.
 pub fn hidden_beside<T>(target: &Path, create: impl FnMut(&Path) -> Result<T>) -> Result<NamedTempFile<T>> {
     tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(target.with_file_name("."), create)
 }
 
-/// Give a local file the content of a copy beside it. That is one step, unless a rename would lose something: then the
-/// content is written in place.
+/// Gives `target` the content of `copy`. An atomic rename does that, unless it would lose something, such as the
+/// target's other names or its owner: then the content is written in place.
 pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
     let Some(old) = target.symlink_metadata().ok().filter(Metadata::is_file) else {
         return Ok(copy.into_temp_path().persist(target)?);
     };
     let mut content = File::open(copy.path())?;
-    let is_output =
+
+    let is_stdout =
         rustix::fs::fstat(std::io::stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (old.dev(), old.ino()));
-    if old.nlink() == 1 && !is_output && make_like(copy.as_file(), target, &old).is_ok() {
-        match copy.persist(target) {
-            // The file is a mount point, as in containers.
-            Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {}
-            renamed => return Ok(renamed.map(drop)?),
+    if old.nlink() == 1 && !is_stdout {
+        let adopted = adopt_attributes(copy.as_file(), target, &old);
+        if adopted.is_ok() {
+            match copy.persist(target) {
+                // The target is a mount point, as in containers.
+                Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {}
+                renamed => return Ok(renamed.map(drop)?),
+            }
         }
     }
-    let mut target = File::create(target)?;
-    std::io::copy(&mut content, &mut target).and_then(|_| target.sync_all())
+
+    let mut in_place = File::create(target)?;
+    std::io::copy(&mut content, &mut in_place)?;
+    in_place.sync_all()
 }
 
-fn make_like(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
+/// Gives `copy` the owner, the extended attributes and the mode of `target`, whose metadata is `old`.
+fn adopt_attributes(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
     fchown(copy, Some(old.uid()), Some(old.gid()))?;
-    // This fails if it has inherited none.
+
+    // The copy may have inherited an ACL from its directory. If it has not, this call fails.
     let _ = fremovexattr(copy, "system.posix_acl_access");
-    let (mut names, mut value) = (vec![0; XATTR_LIST_BYTES_MAX], vec![0; XATTR_VALUE_BYTES_MAX]);
-    let length = listxattr(target, &mut names[..]).unwrap_or(0);
-    // Any write removes capabilities.
-    for name in names[..length].split(|byte| *byte == 0).filter(|name| !matches!(*name, b"" | b"security.capability")) {
-        let length = getxattr(target, name, &mut value[..])?;
-        fsetxattr(copy, name, &value[..length], XattrFlags::empty())?;
+    let mut list = vec![0; XATTR_LIST_BYTES_MAX];
+    let mut value = vec![0; XATTR_VALUE_BYTES_MAX];
+    let list_bytes = listxattr(target, &mut list[..]).unwrap_or(0);
+    let names = list[..list_bytes].split(|byte| *byte == 0);
+    // Capabilities are left out, because any write to the target would remove them too.
+    for name in names.filter(|name| !matches!(*name, b"" | b"security.capability")) {
+        let value_bytes = getxattr(target, name, &mut value[..])?;
+        fsetxattr(copy, name, &value[..value_bytes], XattrFlags::empty())?;
     }
-    copy.set_permissions(Permissions::from_mode(old.mode() & if geteuid().is_root() { 0o7777 } else { 0o777 }))
+
+    let kept_bits = if geteuid().is_root() { 0o7777 } else { 0o777 };
+    copy.set_permissions(Permissions::from_mode(old.mode() & kept_bits))
 }

@@ -1,4 +1,4 @@
-//! Standard output takes results, as text or as JSON.
+//! Prints the results of subcommands on standard output, as text or as JSON.
 //!
 //! If the reader of the output has ended (`keelfs … | head`), the subcommand ends without an error.
 
@@ -14,6 +14,10 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+/// The priority of an error in the journal; see `sd-daemon(3)`.
+const ERROR_PRIORITY: u8 = 3;
+
+/// The form in which a subcommand prints its result: text, or JSON with `--json`.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     pub json: bool,
@@ -36,13 +40,14 @@ impl Output {
         if self.json { Ok(()) } else { raw(format!("{line}\n").as_bytes()).map(drop) }
     }
 
+    /// Print an error on standard error.
     pub fn error(self, error: &ExitError) {
-        let text = if self.json {
-            serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string()
+        if self.json {
+            let text = serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string();
+            let _ = Lines.write_all(format!("{text}\n").as_bytes());
         } else {
-            return write_message(3, &error.message);
-        };
-        let _ = Lines.write_all(format!("{text}\n").as_bytes());
+            write_message(ERROR_PRIORITY, &error.message);
+        }
     }
 }
 
@@ -51,25 +56,28 @@ pub async fn reader_ended() {
     // SAFETY: standard output stays open.
     match unsafe { AsyncFd::register_with_interest(stdout(), Interest::ERROR) } {
         Ok(out) if out.ready(Interest::ERROR).await.is_ok() => {}
-        // It is a file.
+        // Standard output is a file, which has no reader that could end.
         _ => std::future::pending().await,
     }
 }
 
 /// Format a table. Columns with `-` in every cell are left out.
 pub fn columns<const N: usize>(heads: [&str; N], cells: Vec<[String; N]>) -> String {
-    let known = |column: usize| cells.iter().any(|row| row[column] != "-");
+    let has_values = |column: usize| cells.iter().any(|row| row[column] != "-");
     let rows: Vec<[String; N]> = std::iter::once(heads.map(String::from)).chain(cells.iter().cloned()).collect();
     let widest = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..N).map(|column| if known(column) { widest(column) } else { 0 }).collect();
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(&widths).filter(|(_, width)| **width > 0);
-        // `format!` panics on a width above 65,535.
-        let text: Vec<String> =
-            cells.map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count())).collect();
-        text.join("  ").trim_end().to_string()
-    };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+    let widths: Vec<usize> = (0..N).map(|column| if has_values(column) { widest(column) } else { 0 }).collect();
+    let lines: Vec<String> = rows.iter().map(|row| table_line(row, &widths)).collect();
+    lines.join("\n")
+}
+
+/// Format one row of a table. Columns of width 0 are left out.
+fn table_line(row: &[String], widths: &[usize]) -> String {
+    let cells = row.iter().zip(widths).filter(|(_, width)| **width > 0);
+    // `format!` panics on a width above 65,535.
+    let padded: Vec<String> =
+        cells.map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count())).collect();
+    padded.join("  ").trim_end().to_string()
 }
 
 /// Ask the user for confirmation. `None`: standard input is not a terminal.
@@ -83,8 +91,8 @@ pub fn confirm(question: &str) -> ExitResult<Option<bool>> {
     Ok(Some(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")))
 }
 
-/// Prepare text that users chose (a name, a path, a label) for standard output. Programs get control characters
-/// unchanged.
+/// Prepare text that users chose (a name, a path, a label) for standard output. Control characters are escaped only for
+/// a terminal: a program that reads the output gets them unchanged.
 pub fn for_stdout(text: &[u8]) -> String {
     if stdout().is_terminal() { printable(text) } else { unicode(text) }
 }
@@ -94,7 +102,7 @@ pub fn with_path(path: &TreePath, object: Value) -> Value {
     with_bytes("path", path.as_bytes(), object)
 }
 
-/// The same with any key.
+/// Add bytes to a JSON object: under `key`, or in hexadecimal under `{key}_hex` if they are not UTF-8.
 pub fn with_bytes(key: &str, bytes: &[u8], mut object: Value) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[key] = text.into(),

@@ -1,4 +1,11 @@
 //! Turns the paths in the arguments of a subcommand into one cluster, and paths of its tree.
+//!
+//! A [`GivenPath`] is a path in the tree if it is absolute, and a local path if it is relative. For example, if the
+//! tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app` means `/app/note` in that mount's
+//! cluster. Throughout this file, `typed` is a local path as the user has typed it.
+//!
+//! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, if
+//! the mount's directory is no longer at that path in the tree, or if a path could mean two files.
 
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
@@ -16,35 +23,42 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
+/// The advice for a local path that cannot be used.
 const OTHER_WAY: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
 /// This advises no path, because `DIR` in `DIR/.snapshots` may have been renamed since the snapshot was taken.
 const IN_SNAPSHOT: &str =
     "it is in a snapshot; read or copy it with cat(1), ls(1) or cp(1), or see `keelfs snapshot --help`";
 
+/// Resolves the only path of a subcommand.
 pub async fn path(args: &RemoteArgs, given: &GivenPath) -> ExitResult<(Remote, TreePath)> {
     let (remote, mut paths) = all(args, [given]).await?;
     Ok((remote, paths.remove(0)))
 }
 
-/// The result has a path for each given one.
+/// Resolves all paths of a subcommand. Returns their cluster, and a path in the tree for each given path, in order.
 pub async fn all(
     args: &RemoteArgs,
     given: impl IntoIterator<Item = &GivenPath>,
 ) -> ExitResult<(Remote, Vec<TreePath>)> {
-    let mut all = Vec::new();
+    let mut with_mounts = Vec::new();
     for path in given {
-        all.push((path, mounted(path, args.timeout)?));
+        with_mounts.push((path, mounted(path, args.timeout)?));
     }
-    let are_all_local = all.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
-    let remote = match all.iter().find_map(|(_, found)| found.as_ref()) {
+
+    let are_all_local = with_mounts.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
+    let first_mounted = with_mounts.iter().find_map(|(_, found)| found.as_ref());
+    let remote = match first_mounted {
         Some(found) => find::cluster_of_mount(args, &found.mount, are_all_local)?,
         None => find::cluster(args)?,
     };
+
     let mut paths = Vec::new();
-    for path in all {
-        paths.push(match path {
+    for with_mount in with_mounts {
+        paths.push(match with_mount {
             (GivenPath::Tree(path), _) | (GivenPath::Either(path, _), None) => path.clone(),
-            (GivenPath::Either(path, typed), Some(found)) => Box::pin(either(&remote, path, typed, &found)).await?,
+            (GivenPath::Either(path, typed), Some(found)) => {
+                Box::pin(disambiguate(&remote, path, typed, &found)).await?
+            }
             (GivenPath::Local(typed), Some(found)) => Box::pin(in_tree(&remote, typed, &found)).await?,
             (GivenPath::Local(typed), None) => return Err(not_mounted(typed)),
         });
@@ -52,9 +66,12 @@ pub async fn all(
     Ok((remote, paths))
 }
 
+/// Where a relative path leads in a mount. `None`: the path can only be a path in the tree.
 fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>> {
     let (GivenPath::Local(typed) | GivenPath::Either(_, typed)) = path else { return Ok(None) };
     let is_local = matches!(path, GivenPath::Local(_));
+    // A path whose first slash is optional is surely meant as a local path if it begins with `./` inside a mount.
+    let must_be_local = || is_local || (typed.starts_with(".") && Mount::of_working_directory().is_some());
     match MountedPath::find(typed, limit) {
         Ok(None) if is_local => Err(not_mounted(typed)),
         Ok(Some(found)) if is_local && found.mount.origin.is_none() => Err(unknown_origin(typed)),
@@ -63,31 +80,34 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
             ErrorKind::TimedOut | ErrorKind::NotConnected => {
                 Err(error(Exit::Unavailable, typed, &format!("{}; see `keelfs status`, or {OTHER_WAY}", plain(&why))))
             }
-            _ if !is_local && (!typed.starts_with(".") || Mount::of_working_directory().is_none()) => Ok(None),
+            _ if !must_be_local() => Ok(None),
             ErrorKind::NotFound => Err(error(Exit::NotFound, typed, &plain(&why))),
             _ => Err(error(Exit::Failed, typed, &plain(&why))),
         },
     }
 }
 
-/// The path by which this client reaches a file of a mount.
+/// The path in the tree by which this client reaches `found`, a file of a mount. With a scoped certificate, that path
+/// begins at the top of the scope.
 pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
     let (Some(origin), Some(whole)) = (&found.mount.origin, found.whole()) else { return Err(unknown_origin(typed)) };
     if remote.cluster().await?.as_u128() != origin.cluster {
         let why = "it is on another cluster than this command uses; check --node, --dir and KEELFS_NODES";
         return Err(error(Exit::Usage, typed, why));
     }
+
     let scope = TreePath::new(&remote.client().scope())?;
-    let in_scope =
-        |whole: TreePath| Some(TreePath::root().join(whole.as_ref().strip_prefix(&scope).ok()?.as_os_str().as_bytes()));
-    let path = in_scope(whole).ok_or_else(|| {
+    let path = in_scope(&whole, &scope).ok_or_else(|| {
         error(Exit::Failed, typed, &format!("the certificate of this command is scoped to {scope}; see --tls"))
     })?;
-    if let Some(directory) = found.directory().and_then(in_scope) {
-        // The top of a scope always has the number of the root.
-        let is_same = |ino: Ino| [ino.0, Ino::ROOT.0].contains(&found.directory_ino) || ino == Ino::ROOT;
-        if !paths::inode(&remote.tree().await?, &directory).await?.is_some_and(is_same) {
-            let why = if path.as_ref().iter().any(|name| name.as_bytes() == SNAPSHOTS_NAME) {
+
+    // The kernel may not know that another machine has moved the file's directory. So check that the tree has the same
+    // inode at the directory's path.
+    if let Some(directory) = found.directory().and_then(|directory| in_scope(&directory, &scope)) {
+        let ino_in_tree = paths::inode(&remote.tree().await?, &directory).await?;
+        if !ino_in_tree.is_some_and(|ino| may_be_same_directory(ino, Ino(found.directory_ino))) {
+            let is_in_snapshot = path.as_ref().iter().any(|name| name.as_bytes() == SNAPSHOTS_NAME);
+            let why = if is_in_snapshot {
                 IN_SNAPSHOT.into()
             } else {
                 format!("it or its directory was moved, removed or replaced; {OTHER_WAY}")
@@ -98,7 +118,19 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
     Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
 }
 
-/// For subcommands that follow a final link. Outside its mount, a link leads elsewhere than in the tree.
+/// Turns a path from the root of the whole tree into a path from the top of `scope`. `None`: it is outside the scope.
+fn in_scope(whole: &TreePath, scope: &TreePath) -> Option<TreePath> {
+    let below = whole.as_ref().strip_prefix(scope).ok()?;
+    Some(TreePath::root().join(below.as_os_str().as_bytes()))
+}
+
+/// The top of a scope always has the inode number of the root, so that number matches any other.
+fn may_be_same_directory(in_tree: Ino, in_mount: Ino) -> bool {
+    in_tree == in_mount || in_tree == Ino::ROOT || in_mount == Ino::ROOT
+}
+
+/// For subcommands that follow a link at the end of a path: fails if that link leaves its mount. Such a link leads to
+/// one file on this machine, and to another file in the tree.
 pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
     let typed = match given {
         GivenPath::Local(typed) => typed,
@@ -107,17 +139,17 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
     };
     let Some(MountedPath { mount, .. }) = MountedPath::if_known(typed) else { return Ok(()) };
     let Ok(target) = remote.tree().await?.real_path(path).await else { return Ok(()) };
-    let target = TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?;
-    let is_above = mount.top().is_some_and(|top| !target.as_ref().starts_with(top));
-    let is_covered = local_target(typed).is_some_and(|file| file.stx_mnt_id != u64::from(mount.entry.id));
-    if is_above || is_covered {
+    let whole_target = TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?;
+    let is_above_mount = mount.top().is_some_and(|top| !whole_target.as_ref().starts_with(top));
+    let is_in_other_mount = local_target(typed).is_some_and(|file| file.stx_mnt_id != u64::from(mount.entry.id));
+    if is_above_mount || is_in_other_mount {
         return Err(error(Exit::Usage, typed, "it is a symbolic link that leaves its mount; name the target"));
     }
     Ok(())
 }
 
-/// Where a subcommand looks that may report "none". A link has no locks, quotas or entries, so the report is of its
-/// target.
+/// The path that a subcommand examines which lists locks, quotas or expiries. A symbolic link has no locks, quotas or
+/// entries, and the answer "none" would mislead. So the subcommand examines the link's target.
 pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult<TreePath> {
     Box::pin(check_link(remote, given, path)).await?;
     let tree = remote.tree().await?;
@@ -128,7 +160,7 @@ pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> Ex
     Ok(real)
 }
 
-/// What the user has typed, if it has led to this path through a mount.
+/// The local path that the user has typed, if it leads to `path` through a mount.
 pub async fn through_mount<'a>(remote: &Remote, given: &'a GivenPath, path: &TreePath) -> ExitResult<Option<&'a Path>> {
     match given {
         GivenPath::Tree(_) => Ok(None),
@@ -137,27 +169,38 @@ pub async fn through_mount<'a>(remote: &Remote, given: &'a GivenPath, path: &Tre
             let Some(found) = mounted(given, remote.timeout)? else { return Ok(None) };
             match Box::pin(in_tree(remote, typed, &found)).await {
                 Err(error) if error.exit == Exit::Unavailable => Err(error),
-                local => Ok((local.as_ref() == Ok(path)).then_some(typed)),
+                Ok(reached) if reached == *path => Ok(Some(typed)),
+                _ => Ok(None),
             }
         }
     }
 }
 
-/// In `mv a.log /tmp`, the source is a path of the shell, so the target may be meant as one too. The tree would get a
-/// file `/tmp`, and the next such command would replace that file.
+/// Fails if the source is a local path, and the target is a directory of this machine but not of the tree.
+///
+/// In `keelfs mv a.log /tmp`, the user may mean the local `/tmp`. The tree would get a file `/tmp`, and the next such
+/// command would replace that file. `way_out` is the advice for taking the file out of the cluster.
 pub async fn check_target(
     remote: &Remote,
-    (given_from, from): (&GivenPath, &TreePath),
+    given_from: &GivenPath,
+    from: &TreePath,
     given_to: &GivenPath,
     way_out: &str,
 ) -> ExitResult {
     let GivenPath::Tree(to) = given_to else { return Ok(()) };
-    if through_mount(remote, given_from, from).await?.is_none()
-        || paths::leads_to_directory(&remote.tree().await?, to).await == Some(true)
-        || !local_target(to.as_ref()).is_some_and(|local| paths::is_directory(&local))
-    {
+    let is_source_local = through_mount(remote, given_from, from).await?.is_some();
+    if !is_source_local {
         return Ok(());
     }
+    let is_directory_in_tree = paths::leads_to_directory(&remote.tree().await?, to).await == Some(true);
+    if is_directory_in_tree {
+        return Ok(());
+    }
+    let is_local_directory = local_target(to.as_ref()).is_some_and(|local| paths::is_directory(&local));
+    if !is_local_directory {
+        return Ok(());
+    }
+
     // Two absolute paths would pass this check, and lose files in the same way. So the advice keeps the directory.
     let inside = from.split().map_or(to.clone(), |(_, name)| to.join(name));
     let why = format!(
@@ -169,26 +212,41 @@ pub async fn check_target(
     Err(error(Exit::NotFound, to.as_ref(), &why))
 }
 
-/// A path whose first slash is optional begins at the root of the tree. But this one also leads into a mount.
-async fn either(remote: &Remote, from_root: &TreePath, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
-    let local = match in_tree(remote, typed, found).await {
-        Ok(local) if local == *from_root => return Ok(local),
+/// Decides what a [`GivenPath::Either`] means that leads into a mount.
+///
+/// In `keelfs txn`, `note` normally means `/note`, which is `from_root`. But in `/srv/shared/app`, the user may mean
+/// `/app/note`. Unless one reading is clearly the right one, this fails if the local file exists or the path begins
+/// with `./`, and otherwise warns and uses `from_root`.
+async fn disambiguate(
+    remote: &Remote,
+    from_root: &TreePath,
+    typed: &Path,
+    found: &MountedPath,
+) -> ExitResult<TreePath> {
+    let as_local = match in_tree(remote, typed, found).await {
+        Ok(as_local) if as_local == *from_root => return Ok(as_local),
         Err(error) if error.exit == Exit::Unavailable => return Err(error),
-        local => local,
+        as_local => as_local,
     };
-    let first = TreePath::root().join(from_root.as_ref().iter().nth(1).unwrap_or_default().as_bytes());
+
+    let first_name = from_root.as_ref().iter().nth(1).unwrap_or_default();
+    let top_directory = TreePath::root().join(first_name.as_bytes());
     let tree = &remote.tree().await?;
-    let inodes = paths::inode(tree, from_root).await?.zip(typed.symlink_metadata().ok());
-    let is_other_file = inodes.is_some_and(|(Ino(ino), local)| ino != local.ino());
+    let ino_in_tree = paths::inode(tree, from_root).await?;
+    let local_ino = typed.symlink_metadata().ok().map(|local| Ino(local.ino()));
+    let are_different_files = ino_in_tree.zip(local_ino).is_some_and(|(in_tree, local)| in_tree != local);
     match MountedPath::if_known(".".as_ref()) {
-        // A mount of an earlier release tells neither its cluster nor its scope.
-        Some(here) if here.mount.origin.is_none() && is_other_file => {}
-        Some(here) if is_root(remote, &here).await => return Ok(from_root.clone()),
-        // As in `mnt/note`, where `/mnt/note` could only fail.
-        None if first != *from_root && paths::inode(tree, &first).await?.is_none() => return local,
+        // A mount of an earlier release tells neither its cluster nor its scope, so its root may not be this root.
+        Some(working) if working.mount.origin.is_none() && are_different_files => {}
+        // The user works in the root of the tree, where `from_root` begins too.
+        Some(working) if is_root(remote, &working).await => return Ok(from_root.clone()),
+        // The user works outside of all mounts, and has typed `mnt/note`. If the tree has no `/mnt`, then `/mnt/note`
+        // could only fail.
+        None if top_directory != *from_root && paths::inode(tree, &top_directory).await?.is_none() => return as_local,
         _ => {}
     }
-    let advice = local.map_or(OTHER_WAY.into(), |local| format!("use {}", shell_word(local.to_string().as_ref())));
+
+    let advice = as_local.map_or(OTHER_WAY.into(), |path| format!("use {}", shell_word(path.to_string().as_ref())));
     if found.exists || typed.starts_with(".") {
         let why = format!("it may mean {from_root}, or the file in the working directory; for the latter, {advice}");
         return Err(error(Exit::Usage, typed, &why));
@@ -197,6 +255,7 @@ async fn either(remote: &Remote, from_root: &TreePath, typed: &Path, found: &Mou
     Ok(from_root.clone())
 }
 
+/// Whether the working directory, which is `here`, is the root of this client's tree.
 async fn is_root(remote: &Remote, here: &MountedPath) -> bool {
     match here.mount.origin {
         Some(_) => in_tree(remote, ".".as_ref(), here).await.is_ok_and(|path| path.is_root()),

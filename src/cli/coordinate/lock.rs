@@ -1,4 +1,7 @@
-//! `keelfs lock`
+//! `keelfs lock`: runs a command while it holds a lock in the cluster, as flock(1) does on one machine.
+//!
+//! For example, `keelfs lock /backup.lock -- ./backup` waits for the lock, runs `./backup`, and ends with that
+//! program's exit code. This file acquires the lock. [`supervise`] runs the command, and stops it if the lock is lost.
 
 use crate::cli::access::{self, Change};
 use crate::cli::args::values::duration;
@@ -17,29 +20,35 @@ pub fn lock(args: LockArgs) -> ExitResult {
     let code = block_on(async {
         let given = [&args.path].into_iter().chain(args.publish.iter().map(|(path, _)| path));
         let (remote, paths) = resolve::all(&args.remote, given).await?;
-        access::check(&remote, &args.path, &paths[0], Change::Create).await?;
-        for ((given, _), path) in args.publish.iter().zip(&paths[1..]) {
-            access::check(&remote, given, path, Change::Unlink).await?;
+        let path = &paths[0];
+        let published = &paths[1..];
+        access::check(&remote, &args.path, path, Change::Create).await?;
+        for ((given, _), file) in args.publish.iter().zip(published) {
+            access::check(&remote, given, file, Change::Unlink).await?;
         }
-        remote.with_all_nodes(async |tree| run(tree, &args, &paths[0], &paths[1..]).await).await
+        remote.with_all_nodes(async |tree| run(tree, &args, path, published).await).await
     })?;
     job::exit(code)
 }
 
-/// Returns the exit code. Dropping the lock releases it.
+/// Acquires the lock on `path`, runs the command, and returns its exit code. `published` has the files of `--publish`.
+/// Dropping the lock releases it.
 async fn run(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreePath]) -> ExitResult<i32> {
     let mut signals = PassedSignals::listen()?;
     let lock = tokio::select! {
         lock = acquire(tree, args, path, published) => lock?,
         never = warn_of_timeout(args, path) => match never {},
+        // A shell reports the end by a signal with this exit code.
         signal = signals.next() => return Ok(128 + signal.as_raw()),
     };
     supervise(&args.command, &lock, path, signals).await
 }
 
-/// In flock(1), `--timeout` limits the wait for the lock.
+/// Warns a user who seems to expect that `--timeout` limits the wait for the lock, as it does in flock(1). Never
+/// returns.
 async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> Infallible {
-    if args.wait.is_none() && duration(DEFAULT_TIMEOUT) != Ok(args.remote.timeout) {
+    let has_timeout_flag = duration(DEFAULT_TIMEOUT) != Ok(args.remote.timeout);
+    if has_timeout_flag && args.wait.is_none() {
         tokio::time::sleep(args.remote.timeout).await;
         warn(&format!(
             "still waiting for {path}: --timeout is for the cluster's answers; to limit this wait, use --wait"
@@ -48,13 +57,21 @@ async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> Infallible {
     std::future::pending().await
 }
 
+/// Waits for the lock, and then creates the published files.
 async fn acquire(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreePath]) -> ExitResult<Lock> {
-    for path in published.iter().chain([path]) {
-        paths::check_file(tree, path).await?;
+    for file in published.iter().chain([path]) {
+        paths::check_file(tree, file).await?;
     }
-    let options = LockOptions::new().ttl(args.ttl);
-    let options = if args.shared { options.shared() } else { options };
-    let lock = tree.lock(path, args.wait.map_or(options, |wait| options.wait(wait))).await?;
+
+    let mut options = LockOptions::new().ttl(args.ttl);
+    if args.shared {
+        options = options.shared();
+    }
+    if let Some(wait) = args.wait {
+        options = options.wait(wait);
+    }
+    let lock = tree.lock(path, options).await?;
+
     if !args.publish.is_empty() {
         let values = args.publish.iter().map(|(_, value)| value.as_bytes());
         lock.publish(&published.iter().zip(values).collect::<Vec<_>>()).await?;

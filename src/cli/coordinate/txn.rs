@@ -1,8 +1,11 @@
-//! `keelfs txn`
+//! `keelfs txn`: checks and changes several files in one step, or reads several files as of one moment.
+//!
+//! For example, `--if /a=41 --write /a=new --rm /b` becomes one [`Transaction`], which makes both changes if `/a` has
+//! version 41, and none otherwise. `--read` cannot be combined with the other options.
 
 use super::watch::escaped;
 use crate::cli::access::{self, Change};
-use crate::cli::args::{GivenPath, TxnArgs, TxnItem};
+use crate::cli::args::{GivenPath, RemoteArgs, TxnArgs, TxnItem, TxnItems};
 use crate::cli::files::ttl::warn_of_removal;
 use crate::cli::output::{Output, with_path};
 use crate::cli::{modes, paths, resolve};
@@ -14,25 +17,61 @@ use serde_json::json;
 use std::fs::File;
 use std::io::{Read, Write, stdin};
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
+
+/// What the options of `txn` ask for, with the contents of the local files loaded.
+struct Prepared {
+    transaction: Transaction,
+    /// For each change in order, the path that it writes, renames to, or removes.
+    targets: Vec<TreePath>,
+    /// For each `--read`, the file of the tree and the local file that gets its content.
+    reads: Vec<(TreePath, PathBuf)>,
+}
 
 pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
-    let items = args.items.0;
-    if items.is_empty() {
+    let TxnItems(given_items) = args.items;
+    if given_items.is_empty() {
         return Err(ExitError::usage("the transaction is empty: give --if, --if-token, --write, --mv, --rm or --read"));
     }
-    if items.iter().filter(|item| matches!(item, TxnItem::Write(_, file) if file == Path::new("-"))).count() > 1 {
+    let reads_stdin = |item: &&TxnItem| matches!(item, TxnItem::Write(_, file) if file == Path::new("-"));
+    if given_items.iter().filter(reads_stdin).count() > 1 {
         return Err(ExitError::usage("standard input can be the content of only one file: name a file for the others"));
     }
+
+    let (remote, items) = resolve_items(&args.remote, given_items).await?;
+    let Prepared { transaction, targets, reads } = prepare(&items)?;
+    let run = async |tree: &Client| {
+        check_paths(tree, &items).await?;
+        if reads.is_empty() {
+            commit(tree, transaction, &items, &targets, output).await
+        } else {
+            read(tree, &reads, output).await
+        }
+    };
+    remote.with_tree(run).await
+}
+
+/// Finds the cluster, and replaces each given path by its path in the tree.
+async fn resolve_items(args: &RemoteArgs, items: Vec<TxnItem>) -> ExitResult<(Remote, Vec<TxnItem<TreePath>>)> {
     let given: Vec<_> = items.iter().cloned().flat_map(TxnItem::paths).collect();
-    let (remote, mut paths) = resolve::all(&args.remote, &given).await?;
-    let items: Vec<_> = items.into_iter().map(|item| item.map(|given| (given, paths.remove(0)))).collect();
-    for item in &items {
-        Box::pin(check_given(&remote, item)).await?;
+    let (remote, mut paths) = resolve::all(args, &given).await?;
+
+    let mut resolved = Vec::new();
+    for item in items {
+        // `paths` has the order in which `map` visits the given paths.
+        let with_both_forms = item.map(|given| (given, paths.remove(0)));
+        Box::pin(check_given(&remote, &with_both_forms)).await?;
+        resolved.push(with_both_forms.map(|(_, path)| path));
     }
-    let items: Vec<_> = items.into_iter().map(|item| item.map(|(_, path)| path)).collect();
-    let (mut transaction, mut targets, mut reads) = (Transaction::new(), Vec::new(), Vec::new());
+    Ok((remote, resolved))
+}
+
+fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
+    let mut transaction = Transaction::new();
+    let mut targets = Vec::new();
+    let mut reads = Vec::new();
     let mut bytes_left = TRANSACTION_BYTES_MAX;
-    for item in items.clone() {
+    for item in items.iter().cloned() {
         transaction = match item {
             TxnItem::IfVersion(path, version) => transaction.if_version(path, version),
             TxnItem::IfToken(path, token) => transaction.if_token(path, token),
@@ -60,19 +99,22 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
             }
         };
     }
-    let run = async |tree: &Client| {
-        check_paths(tree, &items).await?;
-        if !reads.is_empty() {
-            return read(tree, &reads, output).await;
-        }
-        let transaction = transaction.with_umask_of(tree).await?;
-        let written =
-            items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
-        let committed = warn_of_removal(tree, written, Box::pin(tree.commit(&transaction))).await?;
-        let files: Vec<_> = targets.iter().zip(committed.versions).filter(|(_, version)| *version > 0).collect();
-        show(Some(committed.index), &files, output)
-    };
-    remote.with_tree(run).await
+    Ok(Prepared { transaction, targets, reads })
+}
+
+/// Commits the transaction, and prints the new version of each target that exists afterwards.
+async fn commit(
+    tree: &Client,
+    transaction: Transaction,
+    items: &[TxnItem<TreePath>],
+    targets: &[TreePath],
+    output: Output,
+) -> ExitResult {
+    let transaction = transaction.with_umask_of(tree).await?;
+    let written = items.iter().filter_map(|item| if let TxnItem::Write(path, _) = item { Some(path) } else { None });
+    let committed = warn_of_removal(tree, written, Box::pin(tree.commit(&transaction))).await?;
+    let files: Vec<_> = targets.iter().zip(committed.versions).filter(|(_, version)| *version > 0).collect();
+    show(Some(committed.index), &files, output)
 }
 
 /// The checks that depend on how a path was given.
@@ -80,7 +122,7 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
         TxnItem::Rename((given_from, from), (given_to, to)) => {
-            resolve::check_target(remote, (given_from, from), given_to, "use mv(1)").await?;
+            resolve::check_target(remote, given_from, from, given_to, "use mv(1)").await?;
             access::check_moved(remote, given_from, from, to).await?;
             access::check(remote, given_to, to, Change::Unlink).await
         }
@@ -90,6 +132,7 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     }
 }
 
+/// The checks of slashes, dots and links in the paths.
 async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     for item in items {
         match item {
@@ -107,7 +150,8 @@ async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     Ok(())
 }
 
-/// The content of a local file. It is cut off after the limit, which the transaction then exceeds.
+/// The content of a local file. A longer file is cut off one byte after `bytes_max`, which is enough for the
+/// transaction to be refused as too large.
 fn load(file: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
     let source: Box<dyn Read> = if file == "-" { Box::new(stdin()) } else { Box::new(File::open(file)?) };
     let mut contents = Vec::new();
@@ -115,18 +159,17 @@ fn load(file: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
     Ok(contents)
 }
 
-/// No local file is replaced before all of them are complete.
+/// Copies files of the tree, all as of one moment, to local files. No local file is replaced before all copies are
+/// complete.
 async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> ExitResult {
-    let files = tree.read_with_metadata(&reads.iter().map(|(path, _)| path.as_ref()).collect::<Vec<_>>(), true).await?;
+    let paths: Vec<_> = reads.iter().map(|(path, _)| path.as_ref()).collect();
+    let follows_links = true;
+    let files = tree.read_with_metadata(&paths, follows_links).await?;
+
     let mut copies = Vec::new();
     for ((_, to), (metadata, contents)) in reads.iter().zip(&files) {
-        let save = || {
-            let to = modes::target(to)?;
-            let mut copy = modes::copy_beside(&to, metadata.mode())?;
-            copy.write_all(&contents.bytes)?;
-            copy.as_file().sync_all().map(|()| (copy, to))
-        };
-        copies.push(save().context(|| format!("cannot write {}", to.display()))?);
+        let saved = save_beside(to, metadata.mode(), &contents.bytes);
+        copies.push(saved.context(|| format!("cannot write {}", to.display()))?);
     }
     for (copy, to) in copies {
         modes::install(copy, &to).context(|| format!("cannot write {}", to.display()))?;
@@ -135,11 +178,22 @@ async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> E
     show(None, &versions.collect::<Vec<_>>(), output)
 }
 
+/// Writes `bytes` durably to a hidden file. Returns that file, and the real path of `to`, which it is to replace.
+fn save_beside(to: &Path, mode: u32, bytes: &[u8]) -> std::io::Result<(NamedTempFile, PathBuf)> {
+    let target = modes::target(to)?;
+    let mut copy = modes::copy_beside(&target, mode)?;
+    copy.write_all(bytes)?;
+    copy.as_file().sync_all()?;
+    Ok((copy, target))
+}
+
+/// Prints each file with its version. `index` is the log index of the transaction; a read has none.
 fn show(index: Option<u64>, files: &[(&TreePath, u64)], output: Output) -> ExitResult {
     if !output.json {
-        return files
-            .iter()
-            .try_for_each(|(path, version)| output.print_text(&format!("{version}\t{}", escaped(path.as_ref()))));
+        for (path, version) in files {
+            output.print_text(&format!("{version}\t{}", escaped(path.as_ref())))?;
+        }
+        return Ok(());
     }
     let files: Vec<_> = files.iter().map(|(path, version)| with_path(path, json!({ "version": version }))).collect();
     output.show(&json!({ "index": index, "files": files }), String::new)

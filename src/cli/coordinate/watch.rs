@@ -1,4 +1,8 @@
-//! `keelfs watch`
+//! `keelfs watch`: prints a line for each change at or below a path, or runs a command after each burst of changes.
+//!
+//! For example, a program replaces three files in `/tls` within a few milliseconds. With `--exec`, the command runs
+//! once, and gets the lines of all their events on its standard input. An outage does not end the subcommand: it waits,
+//! and continues after the last event that it has seen.
 
 use crate::cli::args::WatchArgs;
 use crate::cli::output::{self, Output};
@@ -16,13 +20,15 @@ use std::fs::File;
 use std::io::{Seek, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// A burst of changes ends after so long without events, or else after the longer time.
+/// A burst of changes ends after so long without events.
 const QUIET_TIME: Duration = Duration::from_millis(100);
+/// A burst ends after this time even if events keep coming.
 const BURST_TIME: Duration = Duration::from_secs(2);
+/// How long the check of the watched path may take.
 const HINT_TIME: Duration = Duration::from_secs(5);
 /// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -35,33 +41,41 @@ pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
     };
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     let watch = async |tree: &Client| {
-        let mut watcher = tree.watch(path, options).await?;
+        let watcher = tree.watch(path, options).await?;
         // Without a majority, events are worth waiting for, and a hint is not.
         let _ = timeout(HINT_TIME, warn_if_silent(remote, tree, path, args.since)).await;
-        if let Some(command) = &args.exec {
-            return execute(tree, watcher, (&args, path), (command, output)).await;
-        }
-        let mut reader_ended = std::pin::pin!(output::reader_ended());
-        loop {
-            let events = tokio::select! {
-                events = next(&mut watcher) => events?,
-                () = &mut reader_ended => return Ok(()),
-            };
-            if !console::raw(&lines(&events, output))? {
-                return Ok(());
-            }
+        match &args.exec {
+            Some(command) => execute(tree, watcher, &args, path, command, output).await,
+            None => print_events(watcher, output).await,
         }
     };
     remote.with_all_nodes(watch).await
 }
 
-/// A path that does not exist may be watched, so a wrong one is no error.
+/// Prints events until the reader of the output ends.
+async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
+    let mut reader_ended = std::pin::pin!(output::reader_ended());
+    loop {
+        let events = tokio::select! {
+            events = next(&mut watcher) => events?,
+            () = &mut reader_ended => return Ok(()),
+        };
+        let has_reader = console::raw(&lines(&events, output))?;
+        if !has_reader {
+            return Ok(());
+        }
+    }
+}
+
+/// Warns if the path may never get the events that the user expects. That is no error, because a path that does not
+/// exist may be watched.
 async fn warn_if_silent(remote: &Remote, tree: &Client, path: &TreePath, since: Option<u64>) {
     match tree.real_path(path).await {
         Ok(real) if real != *path => warn(&format!(
             "{path} leads through a symbolic link, and events do not follow links; for the changes there, watch {real}"
         )),
         Err(error) if error.kind() == ErrorKind::WrongKind => warn(&format!("{path} gets no events of files: {error}")),
+        // The path exists, or the cluster cannot tell.
         _ if tree.find(path).await != Ok(None) => {}
         _ => match hints::for_path(remote, path).await {
             Some(hint) => warn(&format!(
@@ -79,8 +93,9 @@ async fn next(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
     loop {
         match watcher.next().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
-                if !std::mem::replace(&mut has_warned, true) {
+                if !has_warned {
                     warn(&format!("no majority answers; waiting for the events after entry {}", watcher.index()));
+                    has_warned = true;
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -89,12 +104,17 @@ async fn next(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
     }
 }
 
-/// Nothing is read while the command runs: the nodes keep the events. If they no longer do, a rescan stands for them.
+/// `--exec`: runs the command at the start, and after each burst of changes.
+///
+/// No events are read while the command runs, because the nodes keep them. If the nodes no longer have them, the
+/// command gets a `rescan` event instead.
 async fn execute(
     tree: &Client,
     mut watcher: Watcher,
-    (args, path): (&WatchArgs, &TreePath),
-    (command, output): (&OsStr, Output),
+    args: &WatchArgs,
+    path: &TreePath,
+    command: &OsStr,
+    output: Output,
 ) -> ExitResult {
     // Something may have changed before the start.
     let mut events = match args.since {
@@ -102,15 +122,15 @@ async fn execute(
         None if args.initial => watcher.take_initial(),
         None => vec![rescan(&watcher, path)],
     };
-    // The command may complete, so that it does not overlap with that of the next watcher.
+    // SIGTERM lets a running command complete, so that it does not overlap with the command of the next `keelfs watch`.
     let mut terminated = listen(Signal::TERM)?;
     loop {
         run(command, &lines(&events, output))?;
-        let next = tokio::select! {
-            next = burst(&mut watcher) => next,
+        let next_burst = tokio::select! {
+            next_burst = burst(&mut watcher) => next_burst,
             _ = terminated.recv() => return Ok(()),
         };
-        events = match next {
+        events = match next_burst {
             Err(error) if matches!(error.kind(), ErrorKind::HistoryGone { .. }) => {
                 watcher = tree.watch(path, WatchOptions::new()).await?;
                 vec![rescan(&watcher, path)]
@@ -120,29 +140,34 @@ async fn execute(
     }
 }
 
+/// Waits for an event, and collects those that follow it closely.
 async fn burst(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
-    let (mut events, end) = (next(watcher).await?, Instant::now() + BURST_TIME);
+    let mut events = next(watcher).await?;
+    let end = Instant::now() + BURST_TIME;
     while let Ok(more) = timeout_at(end.min(Instant::now() + QUIET_TIME), next(watcher)).await {
         events.extend(more?);
     }
     Ok(events)
 }
 
-/// A command that fails runs again after the next change.
+/// Runs the command. Its failure is only a warning: it runs again after the next change.
 fn run(command: &OsStr, input: &[u8]) -> ExitResult {
-    let run = || {
-        // A file instead of a pipe, so that the command need not read it.
-        let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::CLOEXEC)?);
-        file.write_all(input).and_then(|()| file.rewind())?;
-        Command::new("/bin/sh").arg("-c").arg(command).stdin(file).status()
-    };
-    let status = run().context(|| format!("cannot run {}", command.display()))?;
+    let status = run_in_shell(command, input).context(|| format!("cannot run {}", command.display()))?;
     if !status.success() {
         warn(&format!("{} has failed with {status}", command.display()));
     }
     Ok(())
 }
 
+fn run_in_shell(command: &OsStr, input: &[u8]) -> std::io::Result<ExitStatus> {
+    // The input is a file instead of a pipe, so that the command need not read it.
+    let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::CLOEXEC)?);
+    file.write_all(input)?;
+    file.rewind()?;
+    Command::new("/bin/sh").arg("-c").arg(command).stdin(file).status()
+}
+
+/// The event that says that anything at or below `path` may have changed.
 fn rescan(watcher: &Watcher, path: &TreePath) -> Event {
     Event { index: watcher.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }
 }
@@ -172,7 +197,7 @@ fn line(Event { index, kind, path, version }: &Event, output: Output) -> String 
     object.to_string()
 }
 
-/// No name can imitate a line or a field.
+/// A path with its control characters and backslashes escaped, so that no name can imitate a line or a field.
 pub(super) fn escaped(path: &Path) -> String {
     let parts = path.as_os_str().as_bytes().split(|byte| *byte == b'\\');
     parts.map(printable).collect::<Vec<_>>().join(r"\\")

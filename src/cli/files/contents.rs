@@ -20,28 +20,33 @@ const JSON_BYTES_MAX: u64 = 64 << 20;
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
-    let print = async |client: &Client| {
-        let client = &paths::tree(client, snapshot).await?;
+    let read = async |live: &Client| {
+        let client = &paths::tree(live, snapshot).await?;
         if output.json { print_json(client, path, output).await } else { print(client, path).await }
     };
-    remote.with_tree(print).await
+    remote.with_tree(read).await
 }
 
 async fn print(client: &Client, path: &TreePath) -> ExitResult {
     let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
-    while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))?
-        && console::raw(&chunk)?
-    {}
+    while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))? {
+        let has_reader = console::raw(&chunk)?;
+        if !has_reader {
+            break;
+        }
+    }
     Ok(())
 }
 
 async fn print_json(client: &Client, path: &TreePath, output: Output) -> ExitResult {
-    let (mut reader, mut content) = (client.open(paths::followed(client, "read", path).await?).await?, Vec::new());
+    let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
     if reader.size() > JSON_BYTES_MAX {
         let what = format!("{path} has {} bytes, and JSON output is limited to {JSON_BYTES_MAX}", reader.size());
         return Err(ExitError::failed(format!("{what}: read it without --json")));
     }
-    let (size, version) = (reader.copy_to(&mut content).await?, reader.version());
+    let mut content = Vec::new();
+    let size = reader.copy_to(&mut content).await?;
+    let version = reader.version();
     let object = match String::from_utf8(content) {
         Ok(text) => json!({ "version": version, "size": size, "text": text }),
         Err(binary) => json!({ "version": version, "size": size, "hex": output::hex(binary.as_bytes()) }),
@@ -59,15 +64,43 @@ pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, Some(args.version), output).await
 }
 
+/// Replaces the content of a file. With a `version`, the file must have that version.
 async fn put(given: &GivenPath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, given).await?;
     access::check(remote, given, path, Change::Write).await?;
     let input = Input::open(&args.file)?;
-    let options = WriteOptions::new();
-    let options = args.ttl.map_or(options, |ttl| options.ttl(Duration::from_nanos(ttl.ns)));
-    let options = version.map_or(options, |version| options.if_version(version));
-    let mode = async |client: &Client| client.new_mode(path, modes::of_source(&args.file)).await;
-    let write = async |client: &Client| match client.write_from(path, input, options.mode(mode(client).await?)).await {
+    remote
+        .with_tree(async |client| {
+            paths::check_file(client, path).await?;
+            // A write without `--ttl` removes the file's expiry.
+            let may_lose_expiry = args.ttl.is_none().then_some(path);
+            let write = Box::pin(write_input(client, path, input, args, version, output));
+            warn_of_removal(client, may_lose_expiry, write).await?;
+            Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
+            Ok(())
+        })
+        .await
+}
+
+/// Writes the file, and prints its version: the new one, or the current one if that is not `version`.
+async fn write_input(
+    client: &Client,
+    path: &TreePath,
+    input: Input,
+    args: &ContentArgs,
+    version: Option<u64>,
+    output: Output,
+) -> ExitResult {
+    let mut options = WriteOptions::new();
+    if let Some(ttl) = args.ttl {
+        options = options.ttl(Duration::from_nanos(ttl.ns));
+    }
+    if let Some(version) = version {
+        options = options.if_version(version);
+    }
+    let mode = client.new_mode(path, modes::of_source(&args.file)).await?;
+
+    match client.write_from(path, input, options.mode(mode)).await {
         Ok(file) => show_version(output, path, file.version()),
         Err(error) => {
             let (ErrorKind::VersionMismatch { current }, Some(wanted)) = (error.kind(), version) else {
@@ -76,17 +109,10 @@ async fn put(given: &GivenPath, args: &ContentArgs, version: Option<u64>, output
             show_version(output, path, current)?;
             Err(ExitError::new(Exit::VersionMismatch, format!("cannot cas {path}: {}", mismatch(wanted, current))))
         }
-    };
-    remote
-        .with_tree(async |client| {
-            paths::check_file(client, path).await?;
-            warn_of_removal(client, args.ttl.is_none().then_some(path), Box::pin(write(client))).await?;
-            Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
-            Ok(())
-        })
-        .await
+    }
 }
 
+/// Says why a compare-and-swap has failed. Version 0 stands for a file that does not exist.
 fn mismatch(wanted: u64, current: u64) -> String {
     match (wanted, current) {
         (0, 0) => "it existed, and was removed since".into(),

@@ -12,9 +12,10 @@ use tokio::io::{AsyncRead, ReadBuf};
 /// The most bytes of one read.
 const READ_BYTES_MAX: usize = 256 << 10;
 
+/// An open local file, or standard input.
 pub struct Input {
     pub source: Box<dyn Read + Send>,
-    /// For messages.
+    /// What messages call the source.
     pub name: String,
 }
 
@@ -29,12 +30,13 @@ impl Input {
     }
 }
 
-/// Blocks the thread of the subcommand. Connections and the session have other threads.
+/// A read blocks the thread of the subcommand. That is harmless, because connections and the session have other
+/// threads.
 impl AsyncRead for Input {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut std::task::Context, buffer: &mut ReadBuf) -> Poll<io::Result<()>> {
         loop {
-            let length = buffer.remaining().min(READ_BYTES_MAX);
-            match self.source.read(buffer.initialize_unfilled_to(length)) {
+            let wanted = buffer.remaining().min(READ_BYTES_MAX);
+            match self.source.read(buffer.initialize_unfilled_to(wanted)) {
                 Ok(length) => buffer.advance(length),
                 Err(why) if why.kind() == io::ErrorKind::Interrupted => continue,
                 Err(why) => {

@@ -13,21 +13,26 @@ use std::os::unix::ffi::OsStrExt;
 
 /// `keelfs ls`
 pub async fn ls(LsArgs { path, snapshot, remote }: LsArgs, output: Output) -> ExitResult {
-    let path = path.unwrap_or_else(|| match Mount::of_working_directory() {
+    let given = path.unwrap_or_else(|| match Mount::of_working_directory() {
         Some(_) => GivenPath::Local(".".into()),
         None => GivenPath::Tree(TreePath::root()),
     });
-    let (remote, path) = &resolve::path(&remote, &path).await?;
+    let (remote, path) = &resolve::path(&remote, &given).await?;
     let client = &paths::tree(&remote.tree().await?, snapshot).await?;
     let entries = list(client, path).await?;
     if output.json {
-        let object = |(path, file): &(TreePath, Metadata)| {
-            let object = json!({ "kind": kind(file.kind()), "size": file.size(), "version": file.version() });
-            with_path(path, object)
-        };
-        return output.show(&entries.iter().map(object).collect::<Vec<_>>(), String::new);
+        return output
+            .show(&entries.iter().map(|(path, file)| entry_json(path, file)).collect::<Vec<_>>(), String::new);
     }
-    entries.iter().filter_map(|(path, _)| path.split()).try_for_each(|(_, name)| output.print_text(&for_stdout(name)))
+    for (_, name) in entries.iter().filter_map(|(path, _)| path.split()) {
+        output.print_text(&for_stdout(name))?;
+    }
+    Ok(())
+}
+
+fn entry_json(path: &TreePath, file: &Metadata) -> serde_json::Value {
+    let object = json!({ "kind": kind(file.kind()), "size": file.size(), "version": file.version() });
+    with_path(path, object)
 }
 
 /// The entries of a directory, or a file itself.
@@ -45,15 +50,15 @@ async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Met
 pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     access::check(remote, &args.path, path, Change::Create).await?;
-    let create = async |client: &Client| match parents {
-        true => create_with_parents(client, &args.path, path).await,
-        false => Ok(client.create_dir(path).await?),
+    let create = async |client: &Client| {
+        if parents { create_with_parents(client, &args.path, path).await } else { Ok(client.create_dir(path).await?) }
     };
     remote.with_tree(create).await?;
     confirm(output, path, "created")
 }
 
-/// An absolute path through a mount would silently create a copy of the mount point's path in the tree.
+/// `mkdir --parents`. If the user gives an absolute local path, such as `/srv/shared/a`, this would silently create the
+/// mount point's path `/srv/shared` in the tree. So such a path is refused, unless the tree has that directory already.
 async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
     if matches!(given, GivenPath::Tree(_))
         && let Some(found) = MountedPath::if_known(path.as_ref())
@@ -67,12 +72,13 @@ async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath
 /// `keelfs mv`
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
-    Box::pin(resolve::check_target(&remote, (&args.from, &paths[0]), &args.to, "use mv(1)")).await?;
     let from = &paths[0];
     let named = &paths[1];
+    Box::pin(resolve::check_target(&remote, &args.from, from, &args.to, "use mv(1)")).await?;
     let rename = async |client: &Client| {
         let to = new_path(client, from, named).await?;
         Box::pin(access::check_moved(&remote, &args.from, from, &to)).await?;
+        // The move replaces the named target, or else adds an entry to that directory.
         let change = if to == *named { Change::Unlink } else { Change::Write };
         access::check(&remote, &args.to, named, change).await?;
         client.rename(from, &to).await?;
@@ -82,7 +88,7 @@ pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     confirm(output, &to, "moved")
 }
 
-/// As mv(1): into the target, if that is a directory.
+/// The path that `from` gets. As with mv(1), the file moves into the `named` target if that is a directory.
 async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitResult<TreePath> {
     paths::check_source(client, from).await?;
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
@@ -105,13 +111,13 @@ async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitRes
 /// `keelfs rm`
 pub async fn rm(args: RmArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
-    let remove = async |client: &Client| {
+    let check_and_remove = async |client: &Client| {
         paths::check_source(client, path).await?;
         let change = if args.recursive { Change::UnlinkAll } else { Change::Unlink };
         access::check(remote, &args.at.path, path, change).await?;
         Ok(remove(client, path, &args).await?)
     };
-    remote.with_tree(remove).await?;
+    remote.with_tree(check_and_remove).await?;
     confirm(output, path, "removed")
 }
 
@@ -124,7 +130,8 @@ async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory,
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             Err(error.and("use --directory to remove an empty directory"))
         }
-        // A key that may only read is told first that there is nothing to remove.
+        // A client whose certificate may only read is refused even if the file is missing. Report the missing file
+        // first.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             Err(client.metadata(path).await.err().unwrap_or(error).during("remove", path))
         }
@@ -132,7 +139,7 @@ async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory,
     }
 }
 
-/// Only JSON reports a success.
+/// Reports a success, as in `{"path": "/a", "removed": true}`. Without `--json`, nothing is printed.
 fn confirm(output: Output, path: &TreePath, what: &str) -> ExitResult {
     if output.json { output.show(&with_path(path, json!({ what: true })), String::new) } else { Ok(()) }
 }

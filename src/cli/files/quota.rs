@@ -25,9 +25,11 @@ pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
     })
 }
 
+/// The quotas at or below `path`, fetched page by page.
 async fn all(tree: &Client, path: &TreePath) -> Result<Vec<QuotaUse>, Failure> {
     let below = tree.resolve(path).await?.ino;
-    let (mut all, mut after) = (Vec::new(), Ino(0));
+    let mut all = Vec::new();
+    let mut after = Ino(0);
     loop {
         let quotas = tree.ask(ask::quotas(below, after, u32::MAX)).await?;
         let Some(last) = quotas.last() else { return Ok(all) };
@@ -58,9 +60,9 @@ fn object(quota: &QuotaUse) -> Value {
 }
 
 fn row(quota: &QuotaUse) -> [String; 5] {
-    // As a quota is set.
+    // Sizes are shown as a quota is set: without the letter B.
     let size = |bytes| size(bytes).replace('B', "");
-    let limit = |limit: Option<u64>, text: fn(u64) -> String| limit.map_or("-".into(), text);
-    let (bytes, files) = (limit(quota.quota.bytes, size), limit(quota.quota.files, |files| files.to_string()));
-    [for_stdout(&quota.path), size(quota.bytes), bytes, quota.files.to_string(), files]
+    let bytes_max = quota.quota.bytes.map_or("-".into(), size);
+    let files_max = quota.quota.files.map_or("-".into(), |files| files.to_string());
+    [for_stdout(&quota.path), size(quota.bytes), bytes_max, quota.files.to_string(), files_max]
 }

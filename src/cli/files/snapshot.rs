@@ -1,4 +1,4 @@
-//! `keelfs snapshot` and `keelfs history`.
+//! `keelfs snapshot` with its subcommands, and `keelfs history`, which lists the versions of a file in all snapshots.
 
 use super::restore::report;
 use super::stat::{kind, rfc3339};
@@ -13,12 +13,14 @@ use crate::client::{
 use crate::fs::{ClientKind, FileKind};
 use crate::machine::console::{self, Progress};
 use crate::machine::error::ExitResult;
+use crate::machine::remote::Remote;
 use crate::node::signals::Signals;
 use crate::text::{printable, size};
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+/// What the library's advice calls the options of a restore.
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
@@ -31,22 +33,16 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         Schedule(args) => &args.remote,
         Limit(args) => &args.remote,
     };
+    // Only `restore` has paths: the restored one, and that in `--to`.
     let given = match &subcommand {
         Restore(args) => [&args.path].into_iter().chain(&args.to).collect(),
         _ => Vec::new(),
     };
     let (remote, paths) = resolve::all(remote, given).await?;
     if let Restore(args) = &subcommand {
-        Box::pin(resolve::check_link(&remote, &args.path, &paths[0])).await?;
-        if let Some(to) = &args.to {
-            let way_out = "copy from the directory .snapshots with cp(1)";
-            Box::pin(resolve::check_target(&remote, (&args.path, &paths[0]), to, way_out)).await?;
-        }
-        if !args.dry_run {
-            let (given, path) = args.to.as_ref().zip(paths.get(1)).unwrap_or((&args.path, &paths[0]));
-            access::check(&remote, given, path, Change::Restore).await?;
-        }
+        check_restore_paths(&remote, args, &paths[0], paths.get(1)).await?;
     }
+
     let work = async |tree: &Client| match &subcommand {
         Create(args) => {
             let index = with_first_warning(tree, tree.create_snapshot(&args.name)).await?;
@@ -58,7 +54,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         }
         List(_) => list(tree, output).await,
         Diff(args) => diff(tree, args, output).await,
-        Restore(args) => Box::pin(restore(tree, args, (&paths[0], paths.get(1)), output)).await,
+        Restore(args) => Box::pin(restore(tree, args, &paths[0], paths.get(1), output)).await,
         Schedule(args) => schedule(tree, args, output).await,
         Limit(args) => {
             if let Some(bytes) = args.size {
@@ -71,7 +67,27 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     remote.with_tree(work).await
 }
 
-/// Make a change that leads to a snapshot. If there is none yet, warn if users other than root can read it.
+/// Checks the paths of `snapshot restore`: `path` is the restored file, and `elsewhere` is the target in `--to`.
+async fn check_restore_paths(
+    remote: &Remote,
+    args: &SnapshotRestoreArgs,
+    path: &TreePath,
+    elsewhere: Option<&TreePath>,
+) -> ExitResult {
+    Box::pin(resolve::check_link(remote, &args.path, path)).await?;
+    if let Some(to) = &args.to {
+        let way_out = "copy from the directory .snapshots with cp(1)";
+        Box::pin(resolve::check_target(remote, &args.path, path, to, way_out)).await?;
+    }
+    if !args.dry_run {
+        let (given, target) = args.to.as_ref().zip(elsewhere).unwrap_or((&args.path, path));
+        access::check(remote, given, target, Change::Restore).await?;
+    }
+    Ok(())
+}
+
+/// Make a change that leads to a snapshot. If there is no snapshot yet, warn if users other than root can read
+/// snapshots.
 async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let is_first = tree.snapshots().await?.is_empty();
     let changed = change.await?;
@@ -94,33 +110,50 @@ fn may_expose_snapshots<'a>(clients: impl Iterator<Item = &'a ClientKind>) -> bo
     mounts.peek().is_none() || !mounts.all(is_restricted)
 }
 
+/// A row of `snapshot list`. The sizes are `None` if the certificate does not allow asking for them.
+struct ListedSnapshot {
+    snapshot: Snapshot,
+    disk_bytes: Option<u64>,
+    memory_bytes: Option<u64>,
+}
+
+async fn listed_snapshots(tree: &Client) -> Result<Vec<ListedSnapshot>, Error> {
+    match tree.snapshot_usage().await {
+        Ok(usages) => {
+            let listed = usages.into_iter().map(|usage| ListedSnapshot {
+                snapshot: usage.snapshot,
+                disk_bytes: Some(usage.disk_bytes),
+                memory_bytes: Some(usage.memory_bytes),
+            });
+            Ok(listed.collect())
+        }
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            let without_sizes = |snapshot| ListedSnapshot { snapshot, disk_bytes: None, memory_bytes: None };
+            Ok(tree.snapshots().await?.into_iter().map(without_sizes).collect())
+        }
+        Err(error) => Err(error),
+    }
+}
+
 async fn list(tree: &Client, output: Output) -> ExitResult {
     if let Some((what, advice)) = tree.hidden_snapshots().await {
         console::warn(&format!("{what}; {advice}"));
     }
-    let all: Vec<(Snapshot, [Option<u64>; 2])> = match tree.snapshot_usage().await {
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            tree.snapshots().await?.into_iter().map(|snapshot| (snapshot, [None; 2])).collect()
-        }
-        all => {
-            all?.into_iter().map(|usage| (usage.snapshot, [usage.disk_bytes, usage.memory_bytes].map(Some))).collect()
-        }
-    };
-    let objects = all.iter().map(|(snapshot, [disk, memory])| {
+    let all = listed_snapshots(tree).await?;
+    let objects = all.iter().map(|ListedSnapshot { snapshot, disk_bytes, memory_bytes }| {
         json!({
-            "name": snapshot.name(), "index": snapshot.index(), "time": rfc3339(snapshot.entry.time), "schedule": snapshot.schedule(),
-            "disk_bytes": disk, "memory_bytes": memory,
+            "name": snapshot.name(), "index": snapshot.index(), "time": rfc3339(snapshot.entry.time),
+            "schedule": snapshot.schedule(), "disk_bytes": disk_bytes, "memory_bytes": memory_bytes,
         })
     });
-    let rows = all.iter().map(|(snapshot, bytes)| {
-        let [disk, memory] = bytes.map(|bytes| bytes.map_or("-".into(), size));
+    let rows = all.iter().map(|ListedSnapshot { snapshot, disk_bytes, memory_bytes }| {
         [
             snapshot.name().into(),
             rfc3339(snapshot.entry.time),
             snapshot.index().to_string(),
             snapshot.schedule().unwrap_or("-").into(),
-            disk,
-            memory,
+            disk_bytes.map_or("-".into(), size),
+            memory_bytes.map_or("-".into(), size),
         ]
     });
     let table = columns(["NAME", "TIME", "INDEX", "SCHEDULE", "DISK", "MEMORY"], rows.collect());
@@ -131,24 +164,28 @@ async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> ExitResult {
     let other = if let Some(name) = &args.other { Some(tree.snapshot(name).await?) } else { None };
     let all = tree.snapshot(&args.snapshot.name).await?.diff(other.as_ref()).await?;
     if output.json {
-        let object = |difference: &Difference| {
-            let (change, paths) = parts(difference);
-            let mut object = json!({ "change": change, "kind": kind(difference.file) });
-            for (key, path) in ["path", "from"].into_iter().zip(paths) {
-                object = output::with_bytes(key, path, object);
-            }
-            object
-        };
-        return output.show(&all.iter().map(object).collect::<Value>(), String::new);
+        return output.show(&all.iter().map(difference_json).collect::<Value>(), String::new);
     }
-    let lines = all
-        .iter()
-        .map(parts)
-        .map(|(change, paths)| format!("{change}\t{}\n", paths.map(printable).collect::<Vec<_>>().join("\t")));
-    console::raw(lines.collect::<String>().as_bytes()).map(drop)
+    let lines: String = all.iter().map(difference_line).collect();
+    console::raw(lines.as_bytes()).map(drop)
 }
 
-/// The word for a difference, its path, and the former one.
+fn difference_json(difference: &Difference) -> Value {
+    let (change, paths) = parts(difference);
+    let mut object = json!({ "change": change, "kind": kind(difference.file) });
+    for (key, path) in ["path", "from"].into_iter().zip(paths) {
+        object = output::with_bytes(key, path, object);
+    }
+    object
+}
+
+fn difference_line(difference: &Difference) -> String {
+    let (change, paths) = parts(difference);
+    let paths: Vec<_> = paths.map(printable).collect();
+    format!("{change}\t{}\n", paths.join("\t"))
+}
+
+/// The word for a difference, and its paths: the file's path, and after a rename also its former path.
 fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>) {
     let (change, from) = match &difference.kind {
         DifferenceKind::Created => ("created", None),
@@ -159,50 +196,61 @@ fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>)
     (change, [&difference.path].into_iter().chain(from).map(|path| Path::as_os_str(path).as_bytes()))
 }
 
+/// `snapshot restore`: restores `path` in its place, or at `elsewhere`.
 async fn restore(
     tree: &Client,
     args: &SnapshotRestoreArgs,
-    (path, elsewhere): (&TreePath, Option<&TreePath>),
+    path: &TreePath,
+    elsewhere: Option<&TreePath>,
     output: Output,
 ) -> ExitResult {
     let snapshot = tree.snapshot(&args.snapshot.name).await?;
     let (from, to) = &restored_paths(&snapshot.client, tree, path, elsewhere).await?;
-    let source = snapshot.metadata(from).await.ok().map(|found| found.kind());
-    if source.is_some_and(|kind| kind != FileKind::Directory) {
+    let source_kind = snapshot.metadata(from).await.ok().map(|found| found.kind());
+    if source_kind.is_some_and(|kind| kind != FileKind::Directory) {
         paths::check_file(&snapshot.client, path).await?;
         paths::check_file(tree, elsewhere.unwrap_or(path)).await?;
     }
+    let is_link = source_kind == Some(FileKind::Symlink);
+
+    // Prepare the restore, and collect all that will be reported about it.
     let restore = snapshot.prepare_restore((from, to), Existing::of(args.replace, args.missing), &FLAGS).await?;
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);
-    if source == Some(FileKind::Symlink) {
+    if is_link {
         warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
-    let (names, former_place) = (restore.count(), restore.former_place.clone());
+    let names = restore.count();
+    let former_place = restore.former_place.clone();
     let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
     if let Some(missing) = &restore.missing {
         object["left_out"] =
             missing.left_out.iter().map(|(path, why)| with_path(path, json!({ "why": why }))).collect();
         object["mixed"] = missing.is_mixed.into();
     }
+
     if args.replace {
         report::check_users(tree, to, args.force, args.dry_run).await?;
     }
     if !args.dry_run {
         let mut progress = Progress::new();
-        restore.run(args.force, &mut Signals::listen()?, move |names| progress.count("restoring", names, 0)).await?;
+        let show_progress = move |names_so_far| progress.count("restoring", names_so_far, 0);
+        restore.run(args.force, &mut Signals::listen()?, show_progress).await?;
     }
+
     match &effects {
         Some(effects) if output.json => object["changes"] = report::objects(effects),
         Some(effects) => report::print(effects)?,
         None => {}
     }
-    warnings.iter().for_each(|warning| console::warn(warning));
+    for warning in &warnings {
+        console::warn(warning);
+    }
     if args.dry_run {
         object["dry_run"] = true.into();
         return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
     }
-    let has_replaced = args.replace && source != Some(FileKind::Symlink);
+    let has_replaced = args.replace && !is_link;
     object["still_used_by"] = report::warn_of_users(tree, &former_place, has_replaced).await.into();
     output.show(&with_path(to, object), || {
         let to = for_stdout(to.as_bytes());
@@ -215,8 +263,8 @@ async fn restore(
     })
 }
 
-/// The path in the snapshot, and that in the live tree. Links are followed as by `read` and `history`, unless the link
-/// itself is what has changed.
+/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. Links are followed as
+/// by `read` and `history`. But if a link leads elsewhere now than in the snapshot, the link itself is restored.
 async fn restored_paths(
     old: &Client,
     live: &Client,
@@ -259,7 +307,8 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     let (remote, path) = resolve::path(&args.remote, &args.path).await?;
     Box::pin(resolve::check_link(&remote, &args.path, &path)).await?;
     let tree = remote.tree().await?;
-    let all = tree.versions(path.as_ref(), true).await?;
+    let follows_links = true;
+    let all = tree.versions(path.as_ref(), follows_links).await?;
     let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         json!({
             "version": file.version(), "size": file.size(), "mtime": rfc3339(file.0.mtime), "kind": kind(file.kind()),
@@ -268,10 +317,10 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     });
     let rows = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         let names: Vec<_> = snapshots.iter().map(Snapshot::name).chain(is_current.then_some("(now)")).collect();
-        let places =
+        let found_in =
             if let [first, _, .., last] = names[..] { format!("{first} … {last}") } else { names.join(", ") };
         let size = if file.kind() == FileKind::Symlink { "link".into() } else { file.size().to_string() };
-        [file.version().to_string(), size, rfc3339(file.0.mtime), places]
+        [file.version().to_string(), size, rfc3339(file.0.mtime), found_in]
     });
     output.show(&objects.collect::<Value>(), || columns(["VERSION", "SIZE", "MODIFIED", "IN"], rows.collect()))
 }

@@ -1,4 +1,4 @@
-//! `keelfs stat`
+//! `keelfs stat`, and the forms in which all subcommands print a file's version, kind and times.
 
 use crate::cli::args::StatArgs;
 use crate::cli::output::{self, Output, with_path};
@@ -66,17 +66,15 @@ pub fn kind(kind: FileKind) -> &'static str {
     }
 }
 
+/// A time as in `1970-01-01T00:00:00.001Z`. humantime prints only the years 1970 to 9999, so other times are in
+/// seconds.
 pub fn rfc3339(time: Timestamp) -> String {
-    let since = std::time::Duration::new(time.seconds.unsigned_abs(), if time.seconds < 0 { 0 } else { time.nanos });
-    let at = match time.seconds {
-        0.. => std::time::UNIX_EPOCH.checked_add(since),
-        _ => None,
-    };
-    match at {
-        // humantime prints the years 1970 to 9999.
-        Some(at) if time.seconds < 253_402_300_800 => humantime::format_rfc3339_millis(at).to_string(),
-        _ => format!("{} s since 1970", time.seconds),
+    const YEAR_10000_SECONDS: i64 = 253_402_300_800;
+    if !(0..YEAR_10000_SECONDS).contains(&time.seconds) {
+        return format!("{} s since 1970", time.seconds);
     }
+    let since_1970 = std::time::Duration::new(time.seconds.unsigned_abs(), time.nanos);
+    humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + since_1970).to_string()
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `keelfs ttl`
+//! `keelfs ttl`, which shows or sets the time to live of a file, and the warnings about expiry that `write`, `cas` and
+//! `cp` print.
 
 use super::stat::kind;
 use crate::cli::access::{self, Change};
@@ -14,15 +15,16 @@ use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 
 pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
-    let (cluster, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
+    let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     if args.recursive {
-        let real = &resolve::examined(cluster, &args.at.path, path).await?;
-        let all = cluster.with_tree(async |client| expiring(client, path, real).await).await?;
+        let real = &resolve::examined(remote, &args.at.path, path).await?;
+        let all = remote.with_tree(async |client| expiring(client, path, real).await).await?;
         return output.show(&Vec::from_iter(all.iter().map(expiring_json)), || expiring_table(&all));
     }
+
     let set_and_read = async |client: &Client| {
         if let Some(ttl) = args.duration {
-            access::check(cluster, &args.at.path, path, Change::Write).await?;
+            access::check(remote, &args.at.path, path, Change::Write).await?;
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
         let seconds = client.ttl(path).await?.map(|left| left.as_secs());
@@ -32,12 +34,13 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
         Box::pin(warn_of_snapshots(client, path, args.duration)).await;
         Ok(seconds)
     };
-    let seconds = cluster.with_tree(set_and_read).await?;
+    let seconds = remote.with_tree(set_and_read).await?;
     let text = || seconds.map_or("none".into(), |seconds| seconds.to_string());
     output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
 }
 
-/// All that will expire at or below `real`, to which `path` leads. A link at the end of `path` has its own expiry.
+/// The files that will expire at or below `real`, to which `path` leads. If `path` is a symbolic link, the link's own
+/// expiry is included.
 async fn expiring(client: &Client, path: &TreePath, real: &TreePath) -> ExitResult<Vec<Expiring>> {
     let named = &client.real_directory(path).await?;
     let mut all = client.expiring_below(real).await?;
@@ -47,7 +50,7 @@ async fn expiring(client: &Client, path: &TreePath, real: &TreePath) -> ExitResu
     Ok(all)
 }
 
-/// What stays or expires although the result suggests otherwise. `set`: the new time to live.
+/// A warning, if files stay or expire although the printed result suggests otherwise. `set` is the new time to live.
 async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) -> Option<String> {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     match client.metadata(path).await.ok()?.kind() {
@@ -66,10 +69,12 @@ async fn misunderstanding(client: &Client, path: &TreePath, set: Option<Ttl>) ->
     }
 }
 
-/// `set`: the new time to live of the file.
+/// Warns if a file is to expire, but snapshots keep it. `set` is the new time to live of the file.
 pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl>) {
-    if set.is_some_and(|ttl| ttl.ns > 0)
-        && let Ok(versions) = client.versions(path.as_ref(), false).await
+    let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
+    let follows_links = false;
+    if is_to_expire
+        && let Ok(versions) = client.versions(path.as_ref(), follows_links).await
         && versions.iter().any(|version| !version.snapshots.is_empty())
     {
         warn(&format!("earlier snapshots keep {path} after its expiry; `keelfs history` lists them"));
@@ -84,7 +89,9 @@ pub async fn warn_of_removal<T, E>(
 ) -> Result<T, E> {
     let mut expiring = Vec::new();
     for path in paths {
-        expiring.extend(Box::pin(client.has_own_expiry(path)).await.then_some(path));
+        if Box::pin(client.has_own_expiry(path)).await {
+            expiring.push(path);
+        }
     }
     let written = write.await?;
     for path in expiring {
@@ -108,18 +115,20 @@ fn expiring_table(all: &[Expiring]) -> String {
     if all.is_empty() {
         return "none".into();
     }
-    let row = |file: &Expiring| {
-        [
-            time_of(file),
-            file.seconds_left.to_string(),
-            if file.is_inside { "folder" } else { "own" }.into(),
-            waits(file).into(),
-            output::for_stdout(file.path.as_bytes()),
-        ]
-    };
-    output::columns(["EXPIRES", "SECONDS", "EXPIRY", "WAITS", "PATH"], all.iter().map(row).collect())
+    output::columns(["EXPIRES", "SECONDS", "EXPIRY", "WAITS", "PATH"], all.iter().map(expiring_row).collect())
 }
 
+fn expiring_row(file: &Expiring) -> [String; 5] {
+    [
+        time_of(file),
+        file.seconds_left.to_string(),
+        if file.is_inside { "folder" } else { "own" }.into(),
+        waits(file).into(),
+        output::for_stdout(file.path.as_bytes()),
+    ]
+}
+
+/// The column `WAITS`: what must happen, besides the deadline, before the file is removed.
 fn waits(file: &Expiring) -> &'static str {
     match file {
         Expiring { waits_until_empty: true, .. } => "until empty",
@@ -128,7 +137,7 @@ fn waits(file: &Expiring) -> &'static str {
     }
 }
 
-/// A time to live ends within 584 years, which `humantime` can print.
+/// The time at which a file expires. A time to live ends within 584 years, which `humantime` can print.
 fn time_of(file: &Expiring) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(file.unix_seconds)).to_string()
 }

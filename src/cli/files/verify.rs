@@ -40,7 +40,7 @@ pub fn verify(args: VerifyArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Shows a line on a terminal until it is dropped.
+/// A callback for the members and bytes verified so far. It shows them on a terminal until it is dropped.
 pub fn progress() -> impl FnMut(u64, u64) {
     let mut progress = Progress::new();
     move |members, bytes| progress.count("verifying", members, bytes)

@@ -1,4 +1,8 @@
 //! Where a backup is written: to standard output, into a pipe or a tape, or to a file that appears when it is complete.
+//!
+//! For example, `--to all.tar` writes `all.tar.part`, and renames it when the archive is complete. A failed backup
+//! deletes that file, and leaves an earlier `all.tar` as it was. A lock on the file keeps a second backup from writing
+//! it.
 
 use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::fs::{FlockOperation, flock, fstat};
@@ -7,11 +11,13 @@ use std::io::{ErrorKind, IsTerminal, Write, stdout};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// An archive contains the files of all users.
+/// The mode of an archive, which contains the files of all users.
 const PRIVATE: u32 = 0o600;
 
+/// The open destination of an archive.
 pub enum ArchiveTarget {
     StandardOutput,
+    /// A pipe, or a device such as a tape.
     Stream(File),
     File(Unfinished),
 }
@@ -20,14 +26,18 @@ pub enum ArchiveTarget {
 pub struct Unfinished {
     file: File,
     temporary: PathBuf,
+    /// The name that the complete file gets.
     path: PathBuf,
     is_kept: bool,
 }
 
 impl ArchiveTarget {
+    /// Opens the destination. No path, or `-`, means standard output. A terminal is refused.
     pub fn open(path: Option<&Path>) -> ExitResult<ArchiveTarget> {
-        let destination =
-            path.filter(|path| *path != "-").map_or(Ok(ArchiveTarget::StandardOutput), ArchiveTarget::at)?;
+        let destination = match path {
+            Some(path) if path != "-" => ArchiveTarget::at(path)?,
+            _ => ArchiveTarget::StandardOutput,
+        };
         let is_terminal = match &destination {
             ArchiveTarget::StandardOutput => stdout().is_terminal(),
             ArchiveTarget::Stream(file) => file.is_terminal(),
@@ -49,7 +59,7 @@ impl ArchiveTarget {
             Ok(found) if found.file_type().is_block_device() => {
                 refused("it is a disk, whose content would be lost; to overwrite it, redirect the output there")
             }
-            // A symbolic link stays.
+            // If the path is a symbolic link, the archive replaces the link's target, and the link stays.
             Ok(found) if found.is_file() => Unfinished::create(path.canonicalize().context(what)?),
             Ok(_) => File::options().write(true).open(path).map(ArchiveTarget::Stream).context(what),
             Err(_) if path.is_symlink() => refused("it is a symbolic link that leads nowhere"),
@@ -73,29 +83,35 @@ impl ArchiveTarget {
         }
     }
 
-    /// The archive is complete.
+    /// Declares the archive complete: a file gets its final name.
     pub fn keep(self) -> ExitResult {
         self.keep_if(|_| Ok(()))
     }
 
-    /// The same, but a file gets its name only if it passes a check, which gets its temporary path.
+    /// Like [`Self::keep`], but a file gets its name only if it passes `check`, which is called with its temporary
+    /// path.
     pub fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
         let ArchiveTarget::File(mut unfinished) = self else { return Ok(()) };
         unfinished.close()?;
-        let Unfinished { temporary, path, is_kept, .. } = &mut unfinished;
-        let what = || format!("cannot create {}", path.display());
-        check(temporary)?;
-        fs::rename(&*temporary, &*path).context(what)?;
-        *is_kept = true;
-        // A user may be allowed to write to a directory, and not to open it.
-        let directory = std::path::absolute(&*path).ok().and_then(|path| File::open(path.parent()?).ok());
-        directory.map_or(Ok(()), |directory| directory.sync_all()).context(what)
+        check(&unfinished.temporary)?;
+
+        let what = || format!("cannot create {}", unfinished.path.display());
+        fs::rename(&unfinished.temporary, &unfinished.path).context(what)?;
+        unfinished.is_kept = true;
+
+        // Make the new name durable if possible: a user may be allowed to write to a directory, and not to open it.
+        let directory = std::path::absolute(&unfinished.path).ok().and_then(|path| File::open(path.parent()?).ok());
+        if let Some(directory) = directory {
+            directory.sync_all().context(what)?;
+        }
+        Ok(())
     }
 }
 
+/// Whether standard output is this file or pipe. A character device, such as `/dev/null`, does not count.
 fn is_standard_output(file: &Metadata) -> bool {
-    let is_it = fstat(stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (file.dev(), file.ino()));
-    is_it && !file.file_type().is_char_device()
+    let is_same_inode = fstat(stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (file.dev(), file.ino()));
+    is_same_inode && !file.file_type().is_char_device()
 }
 
 impl Unfinished {
@@ -108,9 +124,11 @@ impl Unfinished {
             let locked = flock(file, FlockOperation::NonBlockingLockExclusive);
             locked.map_err(|_| ExitError::failed(format!("{}: another backup writes it", what())))
         };
-        // An interrupted backup may have left it. It is not used again, because others may have it open.
-        if let Ok(old) = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary)
-        {
+
+        // An interrupted backup may have left a file of this name. That file is not reused, because others may have it
+        // open.
+        let leftover = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary);
+        if let Ok(old) = leftover {
             lock(&old)?;
             fs::remove_file(&temporary).context(what)?;
         }

@@ -1,4 +1,7 @@
 //! `keelfs backup --data`: the files of a stopped node, from its disk alone.
+//!
+//! This needs no majority, so it saves the files of a cluster that no longer runs. The disk may be damaged: the archive
+//! then contains what is intact, and the subcommand fails after it has written the archive.
 
 use super::job::{BackupJob, Saved};
 use crate::backup::save::DAMAGED_SUFFIX;
@@ -18,9 +21,11 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+/// The data directory of a stopped node, opened for a backup.
 pub struct Disk {
     directory: DataDirectory,
     tree: Arc<StoredTree>,
+    /// Keeps the node from starting meanwhile.
     _lock: DirectoryLock,
 }
 
@@ -42,12 +47,14 @@ impl Disk {
             let why = "its node is a witness, which lacks the contents of most files; use the directory of a data node";
             return Err(refused(Exit::Failed, why));
         }
+
         let directory = DataDirectory::open(data)?;
         let _lock = DirectoryLock::acquire_shared(data).map_err(|why| {
             let ExitError { exit, message } = why.into();
             let advice = if exit == Exit::InUse { "; stop that node, or leave out --data" } else { "" };
             ExitError::new(exit, message + advice)
         })?;
+
         let tree = StoredTree::open(&directory.log()).map_err(|why| refused(Exit::Damaged, &plain(&why)))?;
         if tree.state.applied() == LogIndex(0) {
             return Err(match tree.damage.first() {
@@ -59,16 +66,18 @@ impl Disk {
     }
 
     pub async fn save(&self, job: BackupJob<'_>) -> ExitResult<Saved> {
-        let source = |root| Source::Disk { tree: self.tree.clone(), root };
+        let source_at = |root| Source::Disk { tree: self.tree.clone(), root };
         let (root, entry) = match job.snapshot {
-            Some(name) => self.snapshot(&source(Ino::ROOT), name).await?,
+            Some(name) => self.snapshot(&source_at(Ino::ROOT), name).await?,
             None => (Ino::ROOT, self.tree.state.applied()),
         };
-        let (source, path) = (source(root), job.path.as_bytes().escape_ascii().to_string());
+        let source = source_at(root);
+        let path = job.path.as_bytes().escape_ascii().to_string();
         let start = job.start(&source, self.directory.cluster, path, entry.0).await?;
         job.write(&source, start).await
     }
 
+    /// The root directory and the log index of the snapshot with this name.
     async fn snapshot(&self, live: &Source, name: &str) -> ExitResult<(Ino, LogIndex)> {
         let what = format!("the snapshot '{}'", printable(name.as_bytes()));
         let all = live.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
@@ -89,6 +98,7 @@ impl Disk {
         rfc3339(self.tree.state.wall_time())
     }
 
+    /// The fields that a backup from a disk adds to the JSON result.
     pub fn details(&self, saved: &Saved) -> Value {
         let files: Value = saved.omitted.damaged.iter().map(|path| with_path(path, json!({}))).collect();
         json!({
@@ -99,7 +109,8 @@ impl Disk {
 
     /// Tell how recent the data is. Fails if the archive lacks something.
     pub fn conclude(&self, saved: &Saved) -> ExitResult {
-        let (node, entry) = (self.directory.node, self.tree.state.applied().0);
+        let node = self.directory.node;
+        let entry = self.tree.state.applied().0;
         warn(&format!(
             "the data of node {node} ends at entry {entry}, from {}; other nodes may have later changes",
             self.time()
@@ -110,10 +121,16 @@ impl Disk {
                  order, or has worked after that time, the disk has lost the later changes",
             );
         }
-        self.tree.damage.iter().for_each(|damage| warn(damage));
-        saved.omitted.damaged.iter().for_each(|path| warn(&format!("damaged: {path}")));
+        for damage in &self.tree.damage {
+            warn(damage);
+        }
+        for path in &saved.omitted.damaged {
+            warn(&format!("damaged: {path}"));
+        }
+
         let mut lacks = Vec::new();
-        if let files @ 1.. = saved.omitted.damaged.len() {
+        let files = saved.omitted.damaged.len();
+        if files > 0 {
             lacks.push(format!(
                 "lacks damaged files ({files}); any intact parts of them are in it as NAME{DAMAGED_SUFFIX}"
             ));

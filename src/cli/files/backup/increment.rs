@@ -1,4 +1,7 @@
-//! The checks that an increment will restore, before it is written.
+//! Checks, before an incremental backup is written, that it can be restored later.
+//!
+//! An incremental backup is useful only together with the backup that it continues. For example, `--since full.tar` is
+//! refused if `full.tar` is a backup of another directory, or if the new archive would replace `full.tar`.
 
 use crate::archive::Start;
 use crate::backup::series::start_of;
@@ -7,7 +10,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::net::lineage;
 use std::path::Path;
 
-/// The entry since which to save. `new`: the start of a complete backup that is made now.
+/// The log entry after which changes are saved. `new` describes the backup that is made now, as if it were a full one.
 pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
     let path = &new.path;
     let refused = |why: String| Err(ExitError::usage(format!("cannot back up {path} since {since}: {why}")));
@@ -43,15 +46,15 @@ pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
     }
 }
 
-/// Fails if an increment would replace a backup without which it is useless.
+/// Fails if the incremental backup `new`, written to `file`, would replace a backup without which it is useless.
 pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
-    let Some(old) = start_of(file).ok().filter(|old| (old.cluster, &old.path) == (new.cluster, &new.path)) else {
-        return Ok(());
-    };
+    let is_of_same_directory = |old: &Start| old.cluster == new.cluster && old.path == new.path;
+    let Some(old) = start_of(file).ok().filter(is_of_same_directory) else { return Ok(()) };
+    let is_old_full = old.since.is_none();
     let is_needed = match since {
         // Scripts that know the entry may have copied the file elsewhere, or reuse the names of an older series.
-        Since::Entry(entry) => old.since.is_none() && *entry <= old.entry,
-        Since::Archive(_) => old.since.is_none() || new.since == Some(old.entry),
+        Since::Entry(entry) => is_old_full && *entry <= old.entry,
+        Since::Archive(_) => is_old_full || new.since == Some(old.entry),
     };
     if is_needed {
         Err(ExitError::usage(format!(

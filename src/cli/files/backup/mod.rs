@@ -1,7 +1,7 @@
 //! `keelfs backup`: a tree as of one log entry, as an archive that any tar extracts.
 //!
 //! One node keeps the state of that entry ([`View`]) while clients continue to write. If that node fails, the backup
-//! fails: no other node has the state. All nodes have a snapshot.
+//! fails: no other node has the state. A backup of a snapshot needs no view, because all nodes have the snapshot.
 //!
 //! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself
 //! ends with a checksum, which `keelfs restore` demands.
@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// How often the node is reminded of the view. The reader of the archive may be slow.
+/// How often the view is renewed, so that the node keeps it even while the reader of the archive is slow.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 
 pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
@@ -46,30 +46,45 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         ))
     })?;
     let destination = ArchiveTarget::open(args.to.as_deref())?;
-    let (snapshot, since) = (args.snapshot.as_deref(), args.since.as_ref());
-    let root = TreePath::root();
-    let job = BackupJob { path: &root, snapshot, since, destination: &destination, compression };
-    let (saved, path, disk) = match (&args.data, args.path) {
+    let job = BackupJob {
+        path: &TreePath::root(),
+        snapshot: args.snapshot.as_deref(),
+        since: args.since.as_ref(),
+        destination: &destination,
+        compression,
+    };
+
+    let disk;
+    let (saved, path) = match (&args.data, args.path) {
         (Some(data), GivenPath::Tree(path)) => {
-            let disk = Disk::open(data)?;
-            (disk.save(BackupJob { path: &path, ..job }).await?, path, Some(disk))
+            let opened = Disk::open(data)?;
+            let saved = opened.save(BackupJob { path: &path, ..job }).await?;
+            disk = Some(opened);
+            (saved, path)
         }
         (Some(_), _) => {
             return Err(ExitError::usage("with --data, give the directory's path from the root of the tree"));
         }
         (None, path) => {
             let (remote, path) = resolve::path(&args.remote, &path).await?;
-            (of_cluster(&remote, BackupJob { path: &path, ..job }).await?, path, None)
+            let saved = of_cluster(&remote, BackupJob { path: &path, ..job }).await?;
+            disk = None;
+            (saved, path)
         }
     };
     let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
     destination.keep()?;
+
     warn_if_inside(args.to.as_deref().unwrap_or("/dev/stdout".as_ref()), saved.start.cluster);
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
     report(&path, &saved, details, is_on_stdout, output)?;
-    disk.map_or(Ok(()), |disk| disk.conclude(&saved))
+    match disk {
+        Some(disk) => disk.conclude(&saved),
+        None => Ok(()),
+    }
 }
 
+/// Warns if the archive is in a mount of the cluster that it saves.
 fn warn_if_inside(archive: &Path, cluster: Uuid) {
     let found = archive.canonicalize().ok().and_then(|archive| MountedPath::if_known(&archive));
     if found.and_then(|found| found.mount.origin).is_some_and(|origin| origin.cluster == cluster.as_u128()) {
@@ -79,32 +94,38 @@ fn warn_if_inside(archive: &Path, cluster: Uuid) {
     }
 }
 
-/// The caller keeps the archive.
+/// Writes a backup of a running cluster. The caller then keeps the archive ([`ArchiveTarget::keep`]).
 pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved> {
     let cluster = remote.cluster().await?;
     let tree = remote.tree().await?;
-    let save = async |tree: Client, entry| {
-        let source = Source::Cluster(tree);
-        let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
-        start.since = job.since.map(|since| increment::entry(since, &start)).transpose()?;
-        if let (Some(file), Some(since)) = (job.destination.file(), job.since) {
-            increment::check_replaced(file, since, &start)?;
-        }
-        job.write(&source, start).await
-    };
     if let Some(name) = job.snapshot {
         let snapshot = tree.snapshot(name).await?;
         tree.proxy.nodes().learn_members(tree.deadline()).await;
-        return save(snapshot.client.clone(), snapshot.index()).await;
+        return save(remote, job, cluster, snapshot.client.clone(), snapshot.index()).await;
     }
+
     let view = Arc::new(keep_view(&tree, job.path).await?);
     let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
-    let saved = save(tree.as_of(view.clone()), view.at().0).await;
+    let saved = save(remote, job, cluster, tree.as_of(view.clone()), view.at().0).await;
     renewing.abort();
     view.end().await;
     saved
 }
 
+/// Writes the archive of `tree`, which shows the files as of the log index `entry`.
+async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, entry: u64) -> ExitResult<Saved> {
+    let source = Source::Cluster(tree);
+    let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
+    if let Some(since) = job.since {
+        start.since = Some(increment::entry(since, &start)?);
+        if let Some(file) = job.destination.file() {
+            increment::check_replaced(file, since, &start)?;
+        }
+    }
+    job.write(&source, start).await
+}
+
+/// Asks a node to keep its current state for this backup.
 async fn keep_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     match tree.proxy.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
@@ -122,22 +143,24 @@ async fn keep_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
 async fn renew(view: Arc<View>, timeout: Duration) {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;
-        if view.renew(Instant::now() + timeout).await.is_err() {
+        let renewed = view.renew(Instant::now() + timeout).await;
+        if renewed.is_err() {
             return;
         }
     }
 }
 
-/// `details`: further fields of the JSON object.
+/// Prints the result: on standard error if the archive is on standard output. `details` has further fields for the JSON
+/// object.
 fn report(path: &TreePath, saved: &Saved, mut details: Value, is_on_stdout: bool, output: Output) -> ExitResult {
     let Saved { start: Start { entry, since, .. }, members, bytes, omitted: Omitted { sockets, .. } } = *saved;
     if sockets > 0 {
         console::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));
     }
-    for (key, number) in [("entry", Some(entry)), ("since", since), ("members", Some(members)), ("bytes", Some(bytes))]
-    {
-        details[key] = number.into();
-    }
+    details["entry"] = entry.into();
+    details["since"] = since.into();
+    details["members"] = members.into();
+    details["bytes"] = bytes.into();
     let value = output::with_path(path, details);
     if !is_on_stdout {
         return output.show(&value, || entry.to_string());

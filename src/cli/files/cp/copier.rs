@@ -1,4 +1,4 @@
-//! How this `cp` copies.
+//! The options and the shared state of one `keelfs cp`. The other files of this directory add methods to [`Copier`].
 
 use crate::client::Client;
 use parking_lot::Mutex;
@@ -6,18 +6,23 @@ use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 
+/// What all tasks of one `keelfs cp` share.
 pub struct Copier<'a> {
     pub tree: &'a Client,
     pub recursive: bool,
     pub preserve: bool,
-    /// New local directories, each with the permissions that it has only while it is filled. Parents come first.
-    pub opened_up: Mutex<Vec<(PathBuf, u32)>>,
+    /// The copy of a read-only directory must be writable while it is filled. This lists such new local directories,
+    /// each with the permission bits that were added for that time. Parents come first.
+    pub added_permissions: Mutex<Vec<(PathBuf, u32)>>,
 }
 
 impl Copier<'_> {
-    pub fn close_directories(&self) -> std::io::Result<()> {
-        self.opened_up.lock().drain(..).rev().try_for_each(|(path, added)| {
-            set_permissions(&path, Permissions::from_mode(path.metadata()?.mode() & !added))
-        })
+    /// Takes the added permissions away again, from the children first.
+    pub fn remove_added_permissions(&self) -> std::io::Result<()> {
+        for (path, added) in self.added_permissions.lock().drain(..).rev() {
+            let mode = path.metadata()?.mode() & !added;
+            set_permissions(&path, Permissions::from_mode(mode))?;
+        }
+        Ok(())
     }
 }

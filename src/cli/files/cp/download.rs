@@ -1,4 +1,4 @@
-//! Files from the tree to this machine.
+//! Copies a file from the tree to this machine.
 //!
 //! The data goes to a hidden file beside the target, which then gets the target's name.
 
@@ -14,33 +14,43 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 impl Copier<'_> {
-    /// Returns the size.
+    /// Copies one file, and returns its size. `item` has the attributes of `from`. A symbolic link at `to` is followed
+    /// only if the user has named that path (`is_named`).
     pub async fn download(&self, from: &TreePath, to: &Path, item: &Item, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
-        let existing = target.symlink_metadata().ok();
-        let mut new = modes::copy_beside(&target, if self.preserve { 0o600 } else { item.mode }).context(failed)?;
-        let size = self.read_into(new.as_file_mut(), from, &failed).await?;
-        if self.preserve && existing.is_none_or(|existing| existing.nlink() == 1) {
-            set_local(new.path(), item).and_then(|()| Ok(new.into_temp_path().persist(&target)?)).context(failed)?;
-        } else if self.preserve {
-            modes::install(new, &target).and_then(|()| set_local(&target, item)).context(failed)?;
+        let has_hard_links = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);
+
+        let mode = if self.preserve { 0o600 } else { item.mode };
+        let mut copy = modes::copy_beside(&target, mode).context(failed)?;
+        let size = self.read_into(copy.as_file_mut(), from, &failed).await?;
+
+        if !self.preserve {
+            modes::install(copy, &target).context(failed)?;
+        } else if has_hard_links {
+            // The target keeps its inode, so that its other names get the new content too.
+            modes::install(copy, &target).context(failed)?;
+            set_local(&target, item).context(failed)?;
         } else {
-            modes::install(new, &target).context(failed)?;
+            set_local(copy.path(), item).context(failed)?;
+            copy.into_temp_path().persist(&target).map_err(std::io::Error::from).context(failed)?;
         }
         Ok(size)
     }
 
-    /// A file that changes meanwhile is copied again from its start.
+    /// Writes the content of `from` into `file`, and returns its size. A source that changes meanwhile is copied again
+    /// from its start.
     async fn read_into(&self, file: &mut File, from: &TreePath, failed: &impl Fn() -> String) -> ExitResult<u64> {
-        let (mut reader, mut attempts) = (self.tree.open(from).await?, 1);
+        let mut reader = self.tree.open(from).await?;
+        let mut attempts = 1;
         loop {
             match reader.chunk().await {
                 Ok(Some(chunk)) => file.write_all(&chunk).context(failed)?,
                 Ok(None) => return Ok(reader.size()),
                 Err(error) if error.kind() == client::ErrorKind::Changed && attempts < ATTEMPTS => {
                     file.set_len(0).and_then(|()| file.rewind()).context(failed)?;
-                    (reader, attempts) = (self.tree.open(from).await?, attempts + 1);
+                    reader = self.tree.open(from).await?;
+                    attempts += 1;
                 }
                 Err(error) => return Err(error.into()),
             }

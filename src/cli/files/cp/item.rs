@@ -1,5 +1,5 @@
-//! What there is at a place, on either side: its attributes, the entries of directories, and how to make the same
-//! elsewhere.
+//! The steps of `cp` other than copying data: reading attributes and entries, creating directories and links, and
+//! setting attributes. Each step works on an [`Endpoint`], which is a path on this machine or in the tree.
 
 use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
@@ -19,11 +19,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
-/// The attributes of a file that a copy can have as well.
+/// The attributes of a file of any kind, on this machine or in the tree, as far as `cp` needs them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     pub kind: FileKind,
-    /// On this machine, or in the tree.
+    /// The inode number on this machine or in the tree, wherever the file is.
     pub ino: u64,
     pub size: u64,
     pub mode: u32,
@@ -33,8 +33,8 @@ pub struct Item {
     mtime: Timestamp,
 }
 
-/// What a symbolic link on this machine stands for. Links in the tree are never followed: they are for the machines
-/// that mount it.
+/// Whether a symbolic link on this machine is followed, or stands for itself. This file never follows links in the
+/// tree: they are for the machines that mount it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
     Follow,
@@ -84,7 +84,7 @@ fn metadata(path: &Path, links: Links) -> std::io::Result<Metadata> {
 }
 
 impl Copier<'_> {
-    /// `None`: there is nothing.
+    /// The attributes of the file at `endpoint`. `None`: there is no such file.
     pub async fn look(&self, endpoint: &Endpoint, links: Links) -> ExitResult<Option<Item>> {
         match endpoint {
             Endpoint::Local(path) => match metadata(path, links) {
@@ -100,6 +100,7 @@ impl Copier<'_> {
         }
     }
 
+    /// The names and attributes of a directory's entries.
     pub async fn entries(&self, directory: &Endpoint) -> ExitResult<Vec<(Vec<u8>, Item)>> {
         match directory {
             Endpoint::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
@@ -110,13 +111,16 @@ impl Copier<'_> {
         }
     }
 
-    /// Make a directory, unless there is one. On this machine its owner may write to it, as the copy has to.
+    /// Make a directory with the mode of `like`, unless there is one. On this machine, the owner also gets all
+    /// permissions, because the copy has to fill the directory.
     pub async fn make_directory(&self, endpoint: &Endpoint, like: &Item, links: Links) -> ExitResult {
+        let missing_owner_bits = !like.mode & 0o700;
         let is_taken = match endpoint {
             Endpoint::Local(path) => match DirBuilder::new().mode(like.mode & 0o777 | 0o700).create(path) {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
-                Ok(()) if like.mode & 0o700 != 0o700 && !self.preserve => {
-                    self.opened_up.lock().push((path.clone(), !like.mode & 0o700));
+                // With `--preserve`, the whole mode is set at the end anyway.
+                Ok(()) if missing_owner_bits != 0 && !self.preserve => {
+                    self.added_permissions.lock().push((path.clone(), missing_owner_bits));
                     false
                 }
                 made => return made.context(|| format!("cannot create {endpoint}")),
@@ -146,7 +150,8 @@ impl Copier<'_> {
         }
     }
 
-    /// A link must not replace the file to which it leads, even if a mount shows one of them.
+    /// Fails if `link` leads to the file `to`, which the copy of the link would replace. Either of the two may be named
+    /// through a mount.
     async fn check_not_own_target(&self, link: &Endpoint, to: &Endpoint) -> ExitResult {
         if let (Endpoint::Tree(link), Endpoint::Tree(to)) = (link, to) {
             return paths::check_not_own_target(self.tree, link, to).await;
@@ -154,24 +159,28 @@ impl Copier<'_> {
         let Ok(Some(file @ Item { kind: FileKind::File, .. })) = self.look(to, Links::Keep).await else {
             return Ok(());
         };
-        let inode = Some(Ino(file.ino));
-        let is_mounted = |path| local_target(path).and_then(|file| paths::mounted_inode(self.tree, file)) == inode;
+        let replaced = Some(Ino(file.ino));
+        let leads_to_replaced_inode =
+            |local| local_target(local).and_then(|file| paths::mounted_inode(self.tree, file)) == replaced;
         let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
         let is_same = match (link, to) {
-            (Endpoint::Tree(link), Endpoint::Local(to)) if is_mounted(to) => {
-                paths::target_inode(self.tree, link).await? == inode
+            // `to` is in a mount of this tree.
+            (Endpoint::Tree(link), Endpoint::Local(to)) if leads_to_replaced_inode(to) => {
+                paths::target_inode(self.tree, link).await? == replaced
             }
+            // `to` is any other local file, to which only a link that leaves the tree can lead.
             (Endpoint::Tree(link), Endpoint::Local(to)) => {
                 paths::outside_target(self.tree, link).await.map(identity) == local_target(to).map(identity)
             }
-            (Endpoint::Local(link), _) => is_mounted(link),
+            // `to` is in the tree, and the local link may lead there through a mount.
+            (Endpoint::Local(link), _) => leads_to_replaced_inode(link),
             _ => false,
         };
         if is_same { Err(paths::own_target(link, to)) } else { Ok(()) }
     }
 
     /// With `--preserve`: give a copy the attributes of its source.
-    pub async fn finish(&self, endpoint: &Endpoint, like: &Item) -> ExitResult {
+    pub async fn set_attributes(&self, endpoint: &Endpoint, like: &Item) -> ExitResult {
         match endpoint {
             Endpoint::Local(path) => {
                 set_local(path, like).context(|| format!("cannot set the attributes of {endpoint}"))
@@ -184,6 +193,8 @@ impl Copier<'_> {
         }
     }
 
+    /// Set the mode and the times of an inode, and its owner if the caller is root. `endpoint` is for the error
+    /// message.
     pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &Item) -> ExitResult {
         let is_root = rustix::process::geteuid().is_root();
         let changes = AttributeChanges {
@@ -198,8 +209,8 @@ impl Copier<'_> {
         set.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))
     }
 
-    /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that
-    /// tree.
+    /// The inode number of `to`, if `from` and `to` are both in this tree. A local path is in this tree if it is in one
+    /// of the tree's mounts.
     pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> ExitResult<Option<u64>> {
         let is_same = match (from, to) {
             (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
@@ -215,13 +226,15 @@ impl Copier<'_> {
         if !mounts().iter().any(|mount| mount.is_ours() && mount.device == device) {
             return false;
         }
-        let same = self.tree.ask(ask::attributes(Ino(found.ino()))).await;
-        same.is_ok_and(|same| (same.ctime.seconds, i64::from(same.ctime.nanos)) == (found.ctime(), found.ctime_nsec()))
+        // If the mount shows this tree, the tree has an inode with the same number and the same ctime.
+        let Ok(in_tree) = self.tree.ask(ask::attributes(Ino(found.ino()))).await else { return false };
+        in_tree.ctime.seconds == found.ctime() && i64::from(in_tree.ctime.nanos) == found.ctime_nsec()
     }
 }
 
 impl Item {
-    /// A copy that belongs to somebody else must not run with the rights of its owner.
+    /// The mode of a copy with `--preserve`. Only root keeps the owner. Another user's copy loses the set-user-ID and
+    /// set-group-ID bits, because it must not run with the rights of its new owner.
     fn kept_mode(&self) -> u32 {
         if rustix::process::geteuid().is_root() { self.mode } else { self.mode & 0o1777 }
     }
@@ -235,7 +248,7 @@ fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, Item)>> {
     entries.collect()
 }
 
-/// Replaces a file, but no directory.
+/// Create a symbolic link at `path`. It replaces a file, but no directory.
 fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
     match symlink(target, path) {
         Err(why) if why.kind() == ErrorKind::AlreadyExists => {
@@ -245,7 +258,7 @@ fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Set the owner, if this is root, the mode and the times.
+/// Set the mode and the times of a local file, and its owner if the caller is root.
 pub fn set_local(path: &Path, like: &Item) -> std::io::Result<()> {
     if rustix::process::geteuid().is_root() {
         chown(path, Some(like.uid), Some(like.gid))?;

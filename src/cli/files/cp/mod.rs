@@ -4,8 +4,8 @@
 //! copied at the same time, because each waits for the cluster. As with cp(1), an existing file keeps its owner and
 //! permissions, and one file that cannot be copied does not stop the others.
 //!
-//! Memory: the directories that are waiting are few, because the newest is copied first; of each, all names are in
-//! memory.
+//! Each file or directory is a [`CopyTask`], and the task of a directory yields a task for each entry. The newest task
+//! runs first, so only the entries of a few directories wait in memory.
 
 mod copier;
 mod download;
@@ -39,12 +39,20 @@ const ERRORS_MAX: usize = 100;
 struct CopyTask {
     from: Endpoint,
     to: Endpoint,
+    /// The attributes of `from`.
     item: Item,
-    /// `to` was given as an argument. Only then a symbolic link there is followed: any other may come from this copy.
+    /// `to` was given as an argument. Only then is a symbolic link at `to` followed: any other link may come from this
+    /// copy.
     is_named: bool,
-    /// The inode of the directory that this copy creates, if the source is in the same tree: it must not be copied into
-    /// itself.
-    target: Option<u64>,
+    /// The inode of the top directory of the copy, if the source is in the same tree. That directory must not be copied
+    /// into itself.
+    top_target_ino: Option<u64>,
+}
+
+/// The result of a [`CopyTask`].
+enum Done {
+    File { bytes: u64 },
+    Directory { entries: Vec<CopyTask> },
 }
 
 /// What was copied so far.
@@ -54,9 +62,9 @@ struct Copied {
     directories: u64,
     bytes: u64,
     errors: Vec<ExitError>,
-    /// Their attributes are set at the end, because each new entry changes the time of its directory. Parents come
-    /// first.
-    finished_last: Vec<(Endpoint, Item)>,
+    /// With `--preserve`: the copied directories, parents first. Their attributes are set at the end, because each new
+    /// entry changes the time of its directory.
+    unfinished_directories: Vec<(Endpoint, Item)>,
 }
 
 /// `keelfs cp`
@@ -65,15 +73,22 @@ pub async fn cp(args: CpArgs, output: Output) -> ExitResult {
         return Err(ExitError::usage("what shall be copied?"));
     };
     let is_local = |path: &&CopyPath| matches!(path.endpoint, Endpoint::Local(_));
-    if let Some(source) = sources.iter().find(is_local).filter(|_| is_local(&target)) {
+    if is_local(&target)
+        && let Some(source) = sources.iter().find(is_local)
+    {
         return Err(ExitError::usage(format!(
             "{} and {} are both on this machine: mark a path of the cluster with a colon, as in :/dir/name",
             source.endpoint, target.endpoint
         )));
     }
+
     let tree = find::cluster(&args.remote)?.tree().await?;
-    let copier =
-        Copier { tree: &tree, recursive: args.recursive, preserve: args.preserve, opened_up: Default::default() };
+    let copier = Copier {
+        tree: &tree,
+        recursive: args.recursive,
+        preserve: args.preserve,
+        added_permissions: Default::default(),
+    };
     let mut signals = Signals::listen()?;
     let mut copied = Copied::default();
     let result = tokio::select! {
@@ -81,15 +96,20 @@ pub async fn cp(args: CpArgs, output: Output) -> ExitResult {
         () = signals.next() => Err(ExitError::failed("interrupted: the files that were copied so far are complete")),
     };
     tree.close().await;
-    let Copied { files, directories, bytes, errors, .. } = &mut copied;
+
+    // A single error becomes the error of the subcommand. Several errors are printed here.
+    let Copied { files, directories, bytes, mut errors, .. } = copied;
     if result.is_err() || errors.len() > 1 {
-        errors.iter().for_each(|error| warn(&error.message));
+        for error in &errors {
+            warn(&error.message);
+        }
     }
     result?;
-    if errors.len() > 1 {
-        return Err(ExitError::failed(format!("{} files or directories were not copied", errors.len())));
+    match errors.len() {
+        0 => {}
+        1 => return Err(errors.remove(0)),
+        count => return Err(ExitError::failed(format!("{count} files or directories were not copied"))),
     }
-    errors.pop().map_or(Ok(()), Err)?;
     if output.json {
         output.show(&json!({ "files": files, "directories": directories, "bytes": bytes }), String::new)
     } else {
@@ -110,7 +130,8 @@ fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
 
 impl Copier<'_> {
     async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> ExitResult {
-        let into = match self.look(&target.endpoint, Links::Follow).await? {
+        // The sources go into the target if that is a directory. Otherwise the only source gets the target's name.
+        let into_directory = match self.look(&target.endpoint, Links::Follow).await? {
             Some(found) if found.kind == FileKind::Directory => true,
             Some(_) if target.is_directory || sources.len() > 1 => {
                 return Err(ExitError::failed(format!("cannot copy to {}: not a directory", target.endpoint)));
@@ -118,33 +139,45 @@ impl Copier<'_> {
             None if sources.len() > 1 => return Err(no_directory(target)),
             _ => false,
         };
-        let (mut tasks, mut files) = (Vec::new(), HashMap::new());
+
+        let mut tasks = Vec::new();
+        let mut files_by_name = HashMap::new();
+        // The last task runs first.
         for source in sources.iter().rev() {
             let to = match &source.name {
-                Some(name) if into => target.endpoint.entry(name),
+                Some(name) if into_directory => target.endpoint.entry(name),
                 _ => target.endpoint.clone(),
             };
-            match self.first_task(source, to, !into).await {
-                Ok(task) if target.is_directory && !into && task.item.kind != FileKind::Directory => {
+            let is_named = !into_directory;
+            let task = match self.first_task(source, to, is_named).await {
+                Ok(task) => task,
+                Err(error) => {
+                    copied.errors.push(error);
+                    continue;
+                }
+            };
+            if task.item.kind != FileKind::Directory {
+                if target.is_directory && !into_directory {
                     return Err(no_directory(target));
                 }
                 // As in cp(1), one copy must not replace another. Directories are merged.
-                Ok(task) if task.item.kind != FileKind::Directory => match files.insert(&source.name, &source.endpoint)
-                {
-                    Some(other) if *other != source.endpoint => return Err(same_name(source, other)),
-                    _ => tasks.push(task),
-                },
-                Ok(task) => tasks.push(task),
-                Err(error) => copied.errors.push(error),
+                let with_same_name = files_by_name.insert(&source.name, &source.endpoint);
+                if let Some(other) = with_same_name.filter(|other| **other != source.endpoint) {
+                    return Err(same_name(source, other));
+                }
             }
+            tasks.push(task);
         }
         self.run(tasks, copied).await?;
-        while let Some((endpoint, item)) = copied.finished_last.pop() {
-            self.finish(&endpoint, &item).await?;
+
+        while let Some((endpoint, item)) = copied.unfinished_directories.pop() {
+            self.set_attributes(&endpoint, &item).await?;
         }
-        self.close_directories().context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
+        self.remove_added_permissions()
+            .context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
     }
 
+    /// The task for a source in the arguments. For a directory, this also creates `to`.
     async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> ExitResult<CopyTask> {
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let from = match (&source.endpoint, &links) {
@@ -167,19 +200,21 @@ impl Copier<'_> {
             }
             _ => {}
         }
-        let target = match item.kind {
+
+        let top_target_ino = match item.kind {
             FileKind::Directory => {
                 self.make_directory(&to, &item, if is_named { Links::Follow } else { Links::Keep }).await?;
                 self.common_inode(&from, &to).await?
             }
             _ => None,
         };
-        Ok(CopyTask { from, to, item, is_named, target })
+        Ok(CopyTask { from, to, item, is_named, top_target_ino })
     }
 
-    /// Copy these, and everything in them.
+    /// Runs these tasks, and the tasks for all entries below them.
     async fn run(&self, mut waiting: Vec<CopyTask>, copied: &mut Copied) -> ExitResult {
-        let (mut running, mut progress) = (FuturesUnordered::new(), Progress::new());
+        let mut running = FuturesUnordered::new();
+        let mut progress = Progress::new();
         loop {
             while running.len() < AT_ONCE
                 && let Some(task) = waiting.pop()
@@ -198,7 +233,7 @@ impl Copier<'_> {
                 Ok(Done::Directory { entries }) => {
                     copied.directories += 1;
                     if self.preserve {
-                        copied.finished_last.push((task.to, task.item));
+                        copied.unfinished_directories.push((task.to, task.item));
                     }
                     waiting.extend(entries);
                 }
@@ -216,24 +251,25 @@ impl Copier<'_> {
         }
     }
 
-    async fn copy(&self, CopyTask { from, to, item, is_named, target }: &CopyTask) -> ExitResult<Done> {
+    async fn copy(&self, task: &CopyTask) -> ExitResult<Done> {
+        let CopyTask { from, to, item, is_named, top_target_ino } = task;
         match item.kind {
             FileKind::Directory => {
-                if target.is_some_and(|target| target == item.ino) {
+                if *top_target_ino == Some(item.ino) {
                     return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
                 }
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
                 let entries = self.entries(from).await?.into_iter();
-                let task = |(name, item): (Vec<u8>, Item)| CopyTask {
+                let task_for_entry = |(name, item): (Vec<u8>, Item)| CopyTask {
                     from: from.entry(&name),
                     to: to.entry(&name),
                     item,
                     is_named: false,
-                    target: *target,
+                    top_target_ino: *top_target_ino,
                 };
-                Ok(Done::Directory { entries: entries.map(task).collect() })
+                Ok(Done::Directory { entries: entries.map(task_for_entry).collect() })
             }
             FileKind::File => Ok(Done::File { bytes: self.copy_file(from, to, item, *is_named).await? }),
             FileKind::Symlink if self.recursive => {
@@ -247,7 +283,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Returns the size.
+    /// Copies a regular file, and returns its size.
     async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &Item, is_named: bool) -> ExitResult<u64> {
         let to = match (from, to) {
             (Endpoint::Tree(from), Endpoint::Local(to)) => return self.download(from, to, item, is_named).await,
@@ -265,9 +301,4 @@ impl Copier<'_> {
         }
         Ok(file.size())
     }
-}
-
-enum Done {
-    File { bytes: u64 },
-    Directory { entries: Vec<CopyTask> },
 }

@@ -1,7 +1,11 @@
-//! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of systemd.
+//! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of
+//! systemd.
 //!
-//! Decision: the directory says which backups exist. The cluster gives a lock, and keeps a [record] for each machine.
-//! So machines with the same directory share the work. A full cluster stores the record in its reserve.
+//! `keelfs nightly on DIR` saves the [`settings`] and starts the timer, which runs `keelfs nightly run` ([`round`]).
+//!
+//! Only the directory says which backups exist. A run holds a lock in the cluster, so machines with the same directory
+//! share the work. The cluster also keeps a [record] of each machine's backups, for `keelfs status`. A full cluster
+//! stores the record in its reserve.
 
 mod report;
 mod round;
@@ -26,6 +30,7 @@ use serde_json::json;
 use settings::TIMER;
 use std::time::Duration;
 
+/// How long to wait for the cluster, or for the file system of the backup directory.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
 
 pub async fn run(subcommand: NightlyCommand, output: Output) -> ExitResult {
@@ -57,17 +62,21 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     if let Some(point) = settings::missing_mount(&directory) {
         return refused(&format!("{0} is not mounted; run `mount {0}`", shell_word(&point)));
     }
+
     // The service has no arguments, so this is the cluster that it will find.
     let remote = Remote::of_machine(&local, None, ANSWER_TIME)?;
     let cluster = remote.cluster().await?;
     Series::create(&directory)?;
     let series = Series::open(&directory)?;
     nightly::check_cluster(&series, cluster)?;
+
     let plan = Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) };
     let former = settings::load().ok().flatten();
     settings::save(&plan)?;
     warn_of_surplus(&plan, former, &series);
+    // The record needs no change beyond the new plan.
     report_to(&remote, &plan, |_| {}).await;
+
     let has_timer = manager::has_systemd();
     if has_timer {
         manager::enable(TIMER)?;
@@ -84,7 +93,8 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     })
 }
 
-/// An omitted flag gets its default, which may keep less than before, or than the other machines do.
+/// Warns if the new plan keeps fewer backups than exist, or than the former plan did. That is easily overlooked: an
+/// omitted flag gets its default, which may keep less than before, or than the other machines do.
 fn warn_of_surplus(plan: &Plan, former: Option<Plan>, series: &Series) {
     let surplus = plan.surplus_archives(series);
     if surplus > 0 {
@@ -110,11 +120,13 @@ async fn turn_off(output: Output) -> ExitResult {
     }
     settings::remove()?;
     let machine = own_name();
-    if was_on
-        && let Err(why) = remove_record(&machine).await
-        && why.exit != Exit::NotFound
-    {
-        warn(&format!("{why}; if `keelfs status` misses these backups, run `keelfs nightly off --machine {machine}`"));
+    if was_on {
+        match remove_record(&machine).await {
+            Err(why) if why.exit != Exit::NotFound => warn(&format!(
+                "{why}; if `keelfs status` misses these backups, run `keelfs nightly off --machine {machine}`"
+            )),
+            _ => {}
+        }
     }
     output.show(&json!({ "directory": null }), || "this machine makes no nightly backups".into())
 }
@@ -126,10 +138,12 @@ async fn forget_machine(machine: &str, output: Output) -> ExitResult {
     })
 }
 
+/// Removes the cluster's record of a machine's backups. Fails with [`Exit::NotFound`] if there is none.
 async fn remove_record(machine: &str) -> ExitResult {
     let failed = |failure| ExitError::call("forget the nightly backup of", machine, &failure);
     let remove = async |tree: &Client| {
-        let known: Vec<String> = Records::load(tree).await.map_err(failed)?.0.into_keys().collect();
+        let Records(by_machine) = Records::load(tree).await.map_err(failed)?;
+        let known: Vec<String> = by_machine.into_keys().collect();
         if !known.iter().any(|name| name == machine) {
             let known = if known.is_empty() { "none".into() } else { known.join(", ") };
             let why = format!("the cluster knows no nightly backup of {machine}; it knows those of: {known}");

@@ -13,15 +13,16 @@ pub async fn report(tree: &Client, plan: &Plan, change: impl FnOnce(&mut Record)
     }
 }
 
-/// The same, in a session of its own.
+/// Like [`report`], for a caller that has no session: this opens one, and ends it.
 pub async fn report_to(remote: &Remote, plan: &Plan, change: impl FnOnce(&mut Record)) {
-    // The caller has reached the cluster, or reports why not.
+    // An unreachable cluster needs no warning: the caller has just reached the cluster, or reports why it could not.
     if let Ok(tree) = remote.tree().await {
         report(&tree, plan, change).await;
         tree.close().await;
     }
 }
 
+/// The name under which the cluster keeps this machine's record.
 pub fn own_name() -> String {
     record::machine_name(&std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default())
 }

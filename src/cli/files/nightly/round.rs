@@ -1,4 +1,10 @@
-//! One run of the nightly backup: save, verify, and only then delete.
+//! `keelfs nightly run`: one run of the nightly backup.
+//!
+//! A run takes the cluster's lock for backups, writes the next archive, verifies it, and only then deletes old chains.
+//! So a run that fails to save deletes no backup.
+//!
+//! For example, two machines share a directory, and their timers start at once. The second machine waits for the lock.
+//! With `--if-due` it then finds the recent archive of the first, and makes none of its own.
 
 use super::report::{report, report_to};
 use super::settings::{self, LastRun};
@@ -26,9 +32,11 @@ const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What a run has done.
 struct RoundOutcome {
+    /// The newest archive in the directory.
     newest: PathBuf,
-    /// This run has made it. If not, no backup was due.
+    /// This run has made that archive. If not, no backup was due.
     is_own: bool,
+    /// The number of archives that this run has deleted.
     deleted: usize,
 }
 
@@ -40,6 +48,8 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     };
     let mut last_run = LastRun::load();
     let done = with_lock(args, &plan, &mut last_run).await;
+
+    // Record the outcome on this machine, and a failure in the cluster too, before any error is returned.
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
     let recorded = last_run.save();
     if done.is_err()
@@ -59,8 +69,9 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     })
 }
 
+/// Makes the backup while this machine holds the lock.
 async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -> ExitResult<RoundOutcome> {
-    // A machine whose directory hangs must not keep the others waiting.
+    // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting.
     if Series::open(&plan.directory).is_err() {
         settings::mount_missing(&plan.directory)?;
         Series::open(&plan.directory)?;
@@ -70,12 +81,13 @@ async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -
         let lock = tree.lock_root(LOCK_WAIT).await?;
         let done = Round { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
         lock.unlock().await;
-        // As an error of the tree, a full directory would get the advice for a full cluster.
+        // The result is wrapped. As an error of the tree, a full directory would get the advice for a full cluster.
         Ok(done)
     };
     remote.with_all_nodes(work).await?
 }
 
+/// A run that holds the lock.
 struct Round<'a> {
     remote: &'a Remote,
     plan: &'a Plan,
@@ -91,14 +103,15 @@ impl Round<'_> {
         let path = self.remote.whole_path(&TreePath::root());
         if let Some(newest) = series.archives.last()
             && args.if_due
-            && last_run.archive.as_ref() != Some(&newest.path)
-            && self.plan.is_recent(newest, SystemTime::now())
-            && start_of(&newest.path).is_ok_and(|start| start.cluster == cluster && start.path == path)
+            && self.can_skip_after(newest, last_run, cluster, &path)
         {
             report(self.tree, self.plan, |record| note_success(record, newest)).await;
             return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
-        series.unfinished.iter().try_for_each(|file| remove(file))?;
+
+        for file in &series.unfinished {
+            remove(file)?;
+        }
         let new = if args.full { self.save(&series, None).await? } else { self.save_next(&series, cluster).await? };
         last_run.archive = Some(new.path.clone());
         let note_own = |record: &mut Record| {
@@ -106,8 +119,20 @@ impl Round<'_> {
             record.made = Some(new.name());
         };
         report(self.tree, self.plan, note_own).await;
+
         series.archives.push(new.clone());
-        Ok(RoundOutcome { newest: new.path, is_own: true, deleted: self.prune(&series)? })
+        let deleted = self.prune(&series)?;
+        Ok(RoundOutcome { newest: new.path, is_own: true, deleted })
+    }
+
+    /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`, and is not the archive
+    /// that this machine made last.
+    fn can_skip_after(&self, newest: &Archive, last_run: &LastRun, cluster: Uuid, path: &str) -> bool {
+        let is_own = last_run.archive.as_ref() == Some(&newest.path);
+        if is_own || !self.plan.is_recent(newest, SystemTime::now()) {
+            return false;
+        }
+        start_of(&newest.path).is_ok_and(|start| start.cluster == cluster && start.path == path)
     }
 
     /// Continue the newest chain, or begin a new one.
@@ -115,37 +140,55 @@ impl Round<'_> {
         let root = TreePath::root();
         let records = Records::load(self.tree).await.map_err(|failure| ExitError::call("back up", &root, &failure))?;
         let subject = Subject { cluster, path: self.remote.whole_path(&root), records };
-        let base = self.plan.base(series, &subject, &mut progress());
-        // After a short chain, more than `keep` chains stay, and may take the space of the next full backup. Only further
-        // backups make the oldest chain old enough to go.
+
+        // The base is the archive that the new one continues.
+        let planned_base = self.plan.base(series, &subject, &mut progress());
+        let is_full_backup_due = planned_base == Ok(None);
+        let base = match planned_base {
+            Ok(base) => base,
+            Err(why) => {
+                warn(&format!("{why}; a full backup begins a new chain"));
+                None
+            }
+        };
+        let error = match self.save(series, base).await {
+            Ok(archive) => return Ok(archive),
+            Err(error) => error,
+        };
+
+        // After a short chain, more than `keep` chains stay, and may take the space of the next full backup. Only
+        // further backups make the oldest chain old enough to go. So try an incremental backup instead.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
-        let may_postpone = base == Ok(None) && has_extra_chains;
-        let base = base.inspect_err(|why| warn(&format!("{why}; a full backup begins a new chain")));
-        let saved = self.save(series, base.unwrap_or_default()).await;
-        if let Err(error) = &saved
-            && may_postpone
-            && let Ok(base @ Some(_)) = self.plan.with_longest_chains().base(series, &subject, &mut progress())
+        if !has_extra_chains {
+            return Err(error);
+        }
+        if is_full_backup_due
+            && let Ok(Some(base)) = self.plan.with_longest_chains().base(series, &subject, &mut progress())
         {
             warn(&format!("{}; the full backup is postponed, and the newest chain continues", error.message));
-            return self.save(series, base).await;
+            return self.save(series, Some(base)).await;
         }
-        if saved.is_err() && has_extra_chains {
-            warn(&format!(
-                "more than --keep chains stay, because some are short or damaged; if space is lacking, delete one, but \
-                 first see with `keelfs verify {}` which are intact",
-                shell_word(&self.plan.directory)
-            ));
-        }
-        saved
+        warn(&format!(
+            "more than --keep chains stay, because some are short or damaged; if space is lacking, delete one, but \
+             first see with `keelfs verify {}` which are intact",
+            shell_word(&self.plan.directory)
+        ));
+        Err(error)
     }
 
-    /// Without a base, this makes a full backup.
+    /// Write and verify an archive that continues `base`. Without a base, this makes a full backup.
     async fn save(&self, series: &Series, base: Option<PathBuf>) -> ExitResult<Archive> {
-        let archive = series.next_archive(SystemTime::now(), base.is_none());
+        let is_full = base.is_none();
+        let archive = series.next_archive(SystemTime::now(), is_full);
         let since = base.map(Since::Archive);
         let destination = ArchiveTarget::open(Some(&archive.path))?;
-        let (path, since) = (&TreePath::root(), since.as_ref());
-        let job = BackupJob { path, snapshot: None, since, destination: &destination, compression: Compression::Zstd };
+        let job = BackupJob {
+            path: &TreePath::root(),
+            snapshot: None,
+            since: since.as_ref(),
+            destination: &destination,
+            compression: Compression::Zstd,
+        };
         backup::of_cluster(self.remote, job).await?;
         destination.keep_if(|written| {
             check_intact(&verify::of_file(written, &mut progress())?)?;
@@ -162,7 +205,9 @@ impl Round<'_> {
         }
         self.check_lock()?;
         // From the end, so that an interruption leaves whole chains.
-        surplus.iter().rev().try_for_each(|archive| remove(&archive.path))?;
+        for archive in surplus.iter().rev() {
+            remove(&archive.path)?;
+        }
         Ok(surplus.len())
     }
 

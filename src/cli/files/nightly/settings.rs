@@ -1,4 +1,5 @@
-//! What this machine knows of its nightly backup: the settings, the last run, and whether both are well.
+//! What this machine knows of its nightly backup: the settings and the last run, each in a local file, and the health
+//! of the backup, which `keelfs doctor` reports.
 
 use crate::backup::nightly::{Plan, is_on_time};
 use crate::backup::series::{Series, start_of};
@@ -19,21 +20,22 @@ use std::time::{Duration, SystemTime};
 pub const SETTINGS: &str = "/etc/keelfs/nightly.toml";
 pub const TIMER: &str = "keelfs-nightly.timer";
 const LAST_RUN: &str = "/var/lib/keelfs-nightly.json";
-/// systemd gives a mount 90 seconds.
+/// How long to wait for the mount of the backup directory. systemd itself gives a mount 90 seconds.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The outcome of this machine's last run.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LastRun {
     /// The newest archive that this machine has made.
     pub archive: Option<PathBuf>,
+    /// The error message, if the run has failed.
     pub failure: Option<String>,
 }
 
-/// For `keelfs doctor`.
+/// The health of the nightly backup, for `keelfs doctor`: what was found, and what to do about a problem.
 pub enum NightlyHealth {
     Good(String),
-    /// What was found, and what to do.
-    Bad(String, String),
+    Bad { found: String, advice: String },
 }
 
 /// `None`: the nightly backup is off.
@@ -83,32 +85,42 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
     points.filter(|point| directory.starts_with(point)).find(|point| table::mounted_at(point).is_none())
 }
 
-/// systemd tries a line of `/etc/fstab` only once, at boot, when the other machine may have been down.
+/// Mounts the file system of the backup directory, if `/etc/fstab` lists it and it is not mounted. systemd tries a line
+/// of that file only once, at boot, when the file server may have been down.
 pub fn mount_missing(directory: &Path) -> ExitResult {
     let Some(point) = missing_mount(directory) else { return Ok(()) };
     // The process of a FUSE mount would end with the service of the backup, so it needs a unit of its own.
-    let (program, verb): (_, &[&str]) = if manager::has_systemd() { ("systemctl", &["start"]) } else { ("mount", &[]) };
-    let mounted = programs::run(Command::new(program).args(verb).arg(&point), MOUNT_TIMEOUT);
+    let mut command;
+    if manager::has_systemd() {
+        command = Command::new("systemctl");
+        command.arg("start");
+    } else {
+        command = Command::new("mount");
+    }
+    let mounted = programs::run(command.arg(&point), MOUNT_TIMEOUT);
     mounted.map(drop).context(|| format!("cannot use {}: {} is not mounted", directory.display(), point.display()))
 }
 
-/// `None`: the timer needs no command. A machine without the timer's unit uses cron.
+/// The command that turns the timer on again. `None`: the timer runs, or this machine lacks its unit and so uses cron.
 fn command_for_timer() -> ExitResult<Option<String>> {
     if !manager::has_systemd() {
         return Ok(None);
     }
     let at_boot = manager::property(TIMER, "UnitFileState")?;
-    if at_boot.is_empty() || (at_boot == "enabled" && manager::property(TIMER, "ActiveState")? == "active") {
+    let has_unit = !at_boot.is_empty();
+    let is_on = at_boot == "enabled" && manager::property(TIMER, "ActiveState")? == "active";
+    if !has_unit || is_on {
         return Ok(None);
     }
     Ok(Some(manager::enabling_command(TIMER, &at_boot)))
 }
 
-/// Blocks while the directory does not respond. `None`: the nightly backup is off.
+/// Finds the first problem of the nightly backup, if it has one. `None`: the nightly backup is off. This blocks while
+/// the backup directory does not respond.
 pub fn health() -> ExitResult<Option<NightlyHealth>> {
     const NEW_CHAIN: &str = "begin a new chain with `keelfs nightly run --full`";
     let Some(plan) = load()? else { return Ok(None) };
-    let bad = |found, advice: &str| Ok(Some(NightlyHealth::Bad(found, advice.into())));
+    let bad = |found, advice: &str| Ok(Some(NightlyHealth::Bad { found, advice: advice.into() }));
     if let Some(command) = command_for_timer()? {
         return bad(
             format!("{TIMER} is stopped or not enabled, so backups will be missed"),
@@ -119,11 +131,14 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
         let found = format!("the last nightly backup has failed: {failure}");
         return bad(found, "mend the cause, and run `keelfs nightly run`");
     }
+
     let series = Series::open(&plan.directory)?;
     let directory = shell_word(&plan.directory);
     if series.has_gap() {
         return bad(format!("the newest chain in {directory} lacks an archive"), NEW_CHAIN);
     }
+
+    // The next backup is due some time after the newest one, or else after the nightly backup was turned on.
     let (since, found) = match series.archives.last() {
         Some(newest) => {
             if let Err(why) = start_of(&newest.path) {

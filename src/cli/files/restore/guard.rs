@@ -1,4 +1,8 @@
 //! Refuses a restore that would delete more than its user can mean.
+//!
+//! `--replace` deletes all that the target contains, and the default target is the root. For example, `app.tar` is a
+//! backup of `/app`. `keelfs restore app.tar --replace` would delete the whole tree, and put the entries of `/app` into
+//! the root. That is refused, with the command that the user probably means.
 
 use crate::archive::Start;
 use crate::backup::restore::bash_word;
@@ -10,21 +14,24 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::lineage;
 
-/// `old_names`: what the target contains now. `start`: of the first archive, if it is a backup.
+/// Checks a restore into the target `path`, which now contains `old_names`. `start` describes the first archive, if
+/// that is a backup.
 pub async fn check(
     remote: &Remote,
     args: &RestoreArgs,
-    (path, old_names): (&TreePath, &[Name]),
+    path: &TreePath,
+    old_names: &[Name],
     start: Option<&Start>,
 ) -> ExitResult {
     let Some(first) = old_names.first() else { return Ok(()) };
-    let (archive, target) = (args.archive.display(), remote.whole_path(path));
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));
+
+    // If the saved directory was below the target, `below` leads there from the target, and `own_path` from the root.
+    let target = remote.whole_path(path);
     let saved = start.map(|start| saved_path(start, args));
-    // From the target to the directory that was saved.
-    let below = saved.as_ref().and_then(|saved| saved.strip_prefix(target.trim_end_matches('/'))?.strip_prefix('/'));
-    let below = below.filter(|below| !below.is_empty());
+    let below = saved.as_ref().and_then(|saved| relative_path(saved, &target));
     let own_path = below.map(|below| format!("{}/{below}", escaped(path).trim_end_matches('/')));
+
     if !args.replace {
         let how = match &own_path {
             Some(own_path) => format!(
@@ -38,11 +45,14 @@ pub async fn check(
             for_stderr(first.as_bytes())
         ));
     }
+
+    // A directory would replace one of its former ancestors. That is probably a mistake if the user has named no
+    // target, or if the backup seems to come from this tree.
     if let (Some(start), Some(below), Some(own_path)) = (start, below, own_path) {
-        let is_there = |name: &Name| below.split('/').next() == Some(&name.as_bytes().escape_ascii().to_string());
         let cluster = remote.cluster().await?;
-        let is_from_here =
-            cluster == start.cluster || lineage::supersedes(cluster, start.cluster) || old_names.iter().any(is_there);
+        let is_of_this_cluster = cluster == start.cluster || lineage::supersedes(cluster, start.cluster);
+        let is_first_name = |name: &Name| below.split('/').next() == Some(&name.as_bytes().escape_ascii().to_string());
+        let is_from_here = is_of_this_cluster || old_names.iter().any(is_first_name);
         if args.path.is_none() || (is_from_here && !args.force) {
             return refused(format!(
                 "this restores only {own_path}, and everything else in {path} would be deleted. To put it back: `{}`. To \
@@ -52,7 +62,10 @@ pub async fn check(
             ));
         }
     }
+
+    // The default target, the root, is replaced only by a backup of the root.
     if args.path.is_none() && start.is_none_or(|start| start.path != target) {
+        let archive = args.archive.display();
         refused(format!(
             "{archive} is no backup of the whole tree, which would be deleted; name the directory that it replaces, as in `{}`",
             replacement(args, "/DIRECTORY")
@@ -60,6 +73,12 @@ pub async fn check(
     } else {
         Ok(())
     }
+}
+
+/// The rest of `path` after `ancestor` and a slash. `None`: `path` is not below `ancestor`.
+fn relative_path<'a>(path: &'a str, ancestor: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(ancestor.trim_end_matches('/'))?.strip_prefix('/')?;
+    if rest.is_empty() { None } else { Some(rest) }
 }
 
 /// Where the restored directory was when it was saved, as in [`Start::path`].

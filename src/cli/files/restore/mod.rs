@@ -26,47 +26,64 @@ pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     let (remote, mut paths) = resolve::all(&args.remote, &args.path).await?;
     let sources = sources::open_all(&args)?;
     let path = paths.pop().unwrap_or_else(TreePath::root);
-    if let Some(given) = args.path.as_ref().filter(|_| !args.dry_run) {
+    if let Some(given) = &args.path
+        && !args.dry_run
+    {
         access::check(&remote, given, &path, Change::Restore).await?;
     }
-    remote.with_tree(async |tree| Box::pin(run(&remote, tree, (&args, &path), sources, output)).await).await
+    remote.with_tree(async |tree| Box::pin(run(&remote, tree, &args, &path, sources, output)).await).await
 }
 
+/// Restores the archives `sources` into the target `path`.
 async fn run(
     remote: &Remote,
     tree: &Client,
-    (args, path): (&RestoreArgs, &TreePath),
+    args: &RestoreArgs,
+    path: &TreePath,
     mut sources: Vec<OpenArchive>,
     output: Output,
 ) -> ExitResult {
-    let [first, last] = [sources.first(), sources.last()].map(|source| source?.start.clone());
-    let entry = last.as_ref().map(|last| last.entry);
-    let mut plan = Plan::new(tree, path, first.is_some()).await?;
+    let first_start = sources.first().and_then(|source| source.start.clone());
+    let last_start = sources.last().and_then(|source| source.start.clone());
+    let entry = last_start.as_ref().map(|start| start.entry);
+
+    let is_backup = first_start.is_some();
+    let mut plan = Plan::new(tree, path, is_backup).await?;
     plan.is_forced = args.force;
-    guard::check(remote, args, (path, &plan.old_names), first.as_ref()).await?;
+    guard::check(remote, args, path, &plan.old_names, first_start.as_ref()).await?;
     let replaces = !plan.old_names.is_empty();
     if args.replace {
         report::check_users(tree, path, args.force, args.dry_run).await?;
     }
+
     if let Some(directory) = &args.only {
         sources = sources::select(sources, directory).await?;
     }
-    sources.iter_mut().for_each(|source| source.drops_expiries = args.no_expiry);
+    for source in &mut sources {
+        source.drops_expiries = args.no_expiry;
+    }
     if args.dry_run {
         return dry_run(tree, path, entry, sources, output).await;
     }
+
+    // The files are created in a hidden directory, and get to the target only if all archives are intact.
     let archives = sources.len();
     let mut signals = Signals::listen()?;
-    let is_return = first.is_some_and(|first| guard::saved_path(&first, args) == remote.whole_path(path));
-    let former_place = plan.former_place(is_return);
-    let staging = Staging::create(tree, plan, Existing::of(args.replace, false), console::warn).await?;
-    let upload = staging.upload(archives == 1 || args.only.is_some());
+    let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
+    let former_place = plan.former_place(was_saved_here);
+    let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
+    let staging = Staging::create(tree, plan, existing, console::warn).await?;
+    // A later archive may delete what exceeds a limit, so the upload must know whether one follows.
+    let is_alone = archives == 1 || args.only.is_some();
+    let upload = staging.upload(is_alone);
     let mut expired = 0;
     let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut signals)).await?;
+
     report::warn_of_expired(expired);
     let users = report::warn_of_users(tree, &former_place, replaces).await;
     if args.schedules {
-        restore_schedules(tree, path, &last.map(|last| last.schedules).unwrap_or_default()).await?;
+        let schedules = last_start.map(|start| start.schedules).unwrap_or_default();
+        restore_schedules(tree, path, &schedules).await?;
     }
     let object = json!({ "entry": entry, "members": members, "expired": expired, "still_used_by": users });
     output.show(&output::with_path(path, object), || {
@@ -76,6 +93,7 @@ async fn run(
     })
 }
 
+/// Reads the archives, and prints what their restore would change.
 async fn dry_run(
     tree: &Client,
     path: &TreePath,
@@ -122,13 +140,16 @@ impl Observer for Signals {
     }
 }
 
-/// Create everything in the hidden directory, and verify the archives.
+/// Create everything in the hidden directory, and verify the archives. Returns the number of members, and the result of
+/// the upload. `expired` gets the number of files that have expired since the backup.
 async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize) -> Result<(u64, Top), Error> {
-    let (mut members, mut bytes, mut last) = (0, 0, String::new());
+    let mut members = 0;
+    let mut bytes = 0;
+    let mut archive_name = String::new();
     let mut progress = Progress::new();
     for source in sources {
-        last.clone_from(&source.name);
-        let failed = |failed: Failed| failed.in_archive(&last);
+        archive_name.clone_from(&source.name);
+        let failed = |failed: Failed| failed.in_archive(&archive_name);
         let mut items = source.read();
         while let Some(item) = items.next().await? {
             members += u64::from(matches!(item, Item::Member(..)));
@@ -139,5 +160,6 @@ async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize
         upload.end_archive().await.map_err(failed)?;
     }
     *expired = upload.expired_files();
-    Ok((members, upload.finish().await.map_err(|failed| failed.in_archive(&last))?))
+    let top = upload.finish().await.map_err(|failed| failed.in_archive(&archive_name))?;
+    Ok((members, top))
 }

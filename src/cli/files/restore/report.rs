@@ -1,4 +1,8 @@
-//! What all restores tell: what they change, who uses the target, and who still uses the files that were there before.
+//! What `keelfs restore` and `keelfs snapshot restore` tell the user: what they change, who uses the target, and who
+//! still uses the files that were there before.
+//!
+//! A program that has a file open keeps the old file when a restore replaces it, and what it writes there is lost. So
+//! [`check_users`] looks for such programs before the restore, and [`warn_of_users`] names their mounts afterwards.
 
 use crate::backup::restore::{Databases, Effect, EffectKind, mounts_with_open_files};
 use crate::cli::files::stat::kind;
@@ -20,19 +24,21 @@ const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// A mount that has sent nothing for so long has missed a renewal of its session.
 const SILENT_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A warning names so many databases.
+/// The most signs of use, such as running databases, that one warning names.
 const SIGNS_SHOWN_MAX: usize = 10;
-/// The databases come first, because a plain restart is what damages them.
+/// The advice for programs that use replaced files. Databases come first, because a plain restart is what damages them.
 const REMEDY: &str = "If such a program is a database whose files you have restored, a restart is not enough: stop it, \
                       restore it again with --replace, which undoes all later changes in its directory, and only then \
                       start it. Restart the other programs, or their containers";
 
+/// The effects of a restore as a JSON array.
 pub fn objects(effects: &[Effect]) -> Value {
     let object =
         |effect: &Effect| output::with_path(&effect.path, json!({ "change": word(effect), "kind": kind(effect.file) }));
     effects.iter().map(object).collect()
 }
 
+/// Prints a line for each effect of a restore.
 pub fn print(effects: &[Effect]) -> ExitResult {
     let lines: String = effects.iter().map(|effect| format!("{}\t{}\n", word(effect), effect.path)).collect();
     console::raw(lines.as_bytes()).map(drop)
@@ -62,7 +68,8 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Before a replacement: refuse it under a running database. Warn of other users, and ask a user at a terminal.
+/// Checks the target before it is replaced. A running database there refuses the restore, unless it is forced. Other
+/// signs of use cause a warning, and a question if the user is at a terminal.
 pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult {
     let databases = Databases::at(tree, target).await?;
     match databases.check(target, "--force") {
@@ -70,6 +77,7 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
         Err(_) if !is_forced => warn("without --dry-run, this restore would be refused"),
         _ => {}
     }
+
     let mut signs = databases.running;
     for directory in databases.doubtful {
         signs.push(format!("{directory} looks like a database, and keelfs cannot tell whether it runs"));
@@ -86,18 +94,24 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
     if signs.is_empty() {
         return Ok(());
     }
+
     warn(&format!(
         "{}. A database that runs during its restore can damage the restored files: stop it first. If that is too \
          late, stop it, restore it again with --replace, and only then start it",
         signs[..signs.len().min(SIGNS_SHOWN_MAX)].join("; ")
     ));
-    if !is_forced && !is_dry_run && output::confirm(&format!("Replace {target} anyway?"))? == Some(false) {
+    if is_forced || is_dry_run {
+        return Ok(());
+    }
+    let answer = output::confirm(&format!("Replace {target} anyway?"))?;
+    if answer == Some(false) {
         return Err(ExitError::failed(format!("{target} was not changed")));
     }
     Ok(())
 }
 
-/// `false` also if the cluster does not tell, as with limited keys.
+/// Whether a file at or below `target` is locked. `false` also if the cluster does not tell, as with a scoped
+/// certificate.
 async fn has_locks(tree: &Client, target: &TreePath) -> bool {
     let Ok(target) = tree.resolve(target).await else { return false };
     let mut next = Some(Ino(0));
@@ -113,7 +127,7 @@ async fn has_locks(tree: &Client, target: &TreePath) -> bool {
 }
 
 /// Warn of the mounts whose programs may still use deleted files, and return them. `None`: the cluster does not tell,
-/// because the key is limited or a node is old.
+/// because the certificate is scoped or a node is old.
 pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: bool) -> Option<Vec<String>> {
     let end = Instant::now() + ANSWER_TIME;
     loop {
@@ -135,6 +149,7 @@ pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: boo
     }
 }
 
+/// Prints the warnings about `users`, the labels of the mounts that may still use deleted files.
 async fn name_users(tree: &Client, place: &FormerPlace, users: &[String]) {
     let sessions = all_sessions(tree).await.unwrap_or_default();
     let is_silent = |user: &&String| {
@@ -149,7 +164,9 @@ async fn name_users(tree: &Client, place: &FormerPlace, users: &[String]) {
             labels.join(", ")
         ));
     }
-    // The cluster knows the parent of a deleted directory, but not its name.
+
+    // The cluster knows the parent of a deleted directory, but not its name, so `users` includes the users of deleted
+    // directories beside the target. Ask again without those.
     let target = FormerPlace { within: place.within.clone(), directories_in: None };
     let certain = tree.proxy.nodes().users_of_deleted(&target, tree.deadline()).await.unwrap_or_default();
     for user in &active {

@@ -1,4 +1,6 @@
-//! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
+//! Opens and reads the archives of a restore: a full backup and its incremental backups, or another program's archive.
+//!
+//! A thread reads each archive, and sends its items over a channel, so that a slow or silent pipe delays nothing else.
 
 use crate::archive::{Item, Kind, Member, Reader, Start};
 use crate::backup::restore::{Selection, Survey, drop_expiry};
@@ -19,23 +21,26 @@ const AHEAD: usize = 32;
 
 /// An opened archive.
 pub struct OpenArchive {
-    /// For messages.
+    /// What messages call the archive.
     pub name: String,
-    /// `None`: it is not a backup.
+    /// The description with which a backup starts. `None`: another program has made the archive.
     pub start: Option<Start>,
+    /// `--no-expiry`: the restored files do not expire.
     pub drops_expiries: bool,
     path: PathBuf,
     reader: Reader,
-    /// Set if only a part is read.
+    /// Set if only one directory is restored (`--only`).
     selection: Option<Selection>,
 }
 
+/// The items of an archive, as its thread reads them.
 pub struct Items {
     name: String,
+    /// `Ok(None)` marks the end of an intact archive.
     received: Receiver<Result<Option<Item>, String>>,
     is_backup: bool,
-    /// Attributes that were left out.
-    foreign: usize,
+    /// The number of extended attributes of other systems that were left out.
+    foreign_xattrs: usize,
 }
 
 /// Open the archives, and check that each increment continues the one before.
@@ -53,6 +58,7 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
         }
         _ => {}
     }
+
     let mut sources: Vec<OpenArchive> = Vec::new();
     for path in paths {
         let is_stream = path == Path::new("-") || path.metadata().is_ok_and(|found| !found.is_file());
@@ -63,7 +69,8 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
         }
         let mut source = open(&path)?;
         source.reader.needs_all_files = args.replace;
-        if let Some(why) = series::misplaced(sources.last().map(|last| last.start.as_ref()), source.start.as_ref()) {
+        let previous_start = sources.last().map(|previous| previous.start.as_ref());
+        if let Some(why) = series::misplaced(previous_start, source.start.as_ref()) {
             return Err(unusable(&source.name, &why).into());
         }
         sources.push(source);
@@ -71,7 +78,8 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
     Ok(sources)
 }
 
-/// Read the archives to their end, and open them again for only one of their directories.
+/// For `--only`: read the archives to their end, to learn which members belong to `directory`. Returns the archives,
+/// opened again, and restricted to those members.
 pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResult<Vec<OpenArchive>> {
     let mut survey = Survey::default();
     let mut progress = Progress::new();
@@ -82,7 +90,8 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
             return Err(unusable(&source.name, "it was replaced meanwhile; repeat the restore").into());
         }
         let mut items = source.read();
-        let (mut members, mut bytes) = (0, 0);
+        let mut members = 0;
+        let mut bytes = 0;
         // `Items::next` would warn of the attributes of all directories.
         while let Some(item) = items.receive().await? {
             bytes += data_bytes(&item);
@@ -94,7 +103,9 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
         }
         again.push(reopened);
     }
-    let Some(selections) = survey.select(&directory.as_bytes()[1..], again.len()) else {
+
+    let without_first_slash = &directory.as_bytes()[1..];
+    let Some(selections) = survey.select(without_first_slash, again.len()) else {
         return Err(no_directory(&again[again.len() - 1], directory).into());
     };
     let selected = |(source, selection)| OpenArchive { selection: Some(selection), ..source };
@@ -109,6 +120,7 @@ fn no_directory(last: &OpenArchive, directory: &TreePath) -> Error {
     unusable(&last.name, &(why + ". If the directory was deleted before this backup, name an earlier archive"))
 }
 
+/// The bytes of file content that an item carries.
 pub fn data_bytes(item: &Item) -> u64 {
     match item {
         Item::Member(_, None) => 0,
@@ -134,6 +146,7 @@ fn unusable(name: &str, why: &str) -> Error {
 }
 
 impl OpenArchive {
+    /// Starts the thread that reads the archive.
     pub fn read(self) -> Items {
         let OpenArchive { name, start, mut reader, mut selection, drops_expiries, .. } = self;
         let (sender, received) = channel(AHEAD);
@@ -147,29 +160,31 @@ impl OpenArchive {
                     drop_expiry(&mut member.xattrs);
                 }
                 let is_last = !matches!(next, Ok(Some(_)));
-                if sender.blocking_send(next).is_err() || is_last {
+                let sent = sender.blocking_send(next);
+                if sent.is_err() || is_last {
                     return;
                 }
             }
         });
-        Items { name, received, is_backup: start.is_some(), foreign: 0 }
+        Items { name, received, is_backup: start.is_some(), foreign_xattrs: 0 }
     }
 }
 
 impl Items {
-    /// `None`: the archive has ended, and was intact.
+    /// The next item, ready to be restored. `None`: the archive has ended, and was intact.
     pub async fn next(&mut self) -> Result<Option<Item>, Error> {
         let mut next = self.receive().await?;
         match &mut next {
             Some(Item::Member(member, _)) if !self.is_backup => self.adapt(member),
-            None if self.foreign > 0 => {
-                warn(&format!("{} extended attributes of other systems were left out", self.foreign))
+            None if self.foreign_xattrs > 0 => {
+                warn(&format!("{} extended attributes of other systems were left out", self.foreign_xattrs))
             }
             _ => {}
         }
         Ok(next)
     }
 
+    /// The next item, as the thread has read it.
     async fn receive(&mut self) -> Result<Option<Item>, Error> {
         let next = self.received.recv().await.unwrap_or_else(|| Err("its reader has failed".into()));
         next.map_err(|why| unusable(&self.name, &why))
@@ -179,7 +194,8 @@ impl Items {
     fn adapt(&mut self, member: &mut Member) {
         let user = own_credentials();
         if user.uid != 0 {
-            (member.uid, member.gid) = (user.uid, user.gid);
+            member.uid = user.uid;
+            member.gid = user.gid;
         }
         if matches!(member.kind, Kind::Symlink { .. }) {
             member.mode = 0o777;
@@ -187,11 +203,12 @@ impl Items {
         }
         let before = member.xattrs.len();
         member.xattrs.retain(|(name, _)| is_known(name));
-        self.foreign += before - member.xattrs.len();
+        self.foreign_xattrs += before - member.xattrs.len();
     }
 }
 
-/// Whether a mount has such attributes, and they describe a file. Others of the virtual ones would be executed.
+/// Whether an extended attribute can be restored: a mount supports it, and it describes a file. Setting one of keelfs's
+/// other virtual attributes, such as `user.keelfs.cas`, would execute a command.
 fn is_known(name: &[u8]) -> bool {
     match virtual_name(name) {
         Some(suffix) => matches!(Virtual::named(suffix), Some(Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota)),

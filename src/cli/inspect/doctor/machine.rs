@@ -1,4 +1,5 @@
-//! The checks of this machine. They may block.
+//! The checks of this machine: its disk, limits, backup, certificate, kernel and memory. They may block, so each runs
+//! on a thread of its own.
 
 use super::finding::{Check, Finding};
 use crate::cli::files::nightly::{self, NightlyHealth};
@@ -21,9 +22,9 @@ use std::time::{Duration, Instant};
 const SPACE_MIN_BYTES: u64 = 1 << 30;
 /// Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms, hard disks about 10 ms.
 const SYNC_MAX: Duration = Duration::from_millis(20);
-/// The median of so many syncs counts, because other programs use the disk as well.
+/// How many syncs are measured. Their median counts, because other programs use the disk as well.
 const SYNCS: usize = 15;
-/// A very slow disk gets fewer of them, so that the check ends in time.
+/// On a very slow disk, the syncs stop after this time, so that the check ends in time.
 const SYNCS_TIME_MAX: Duration = Duration::from_secs(1);
 const SYNC_BYTES: usize = 4096;
 
@@ -63,6 +64,7 @@ pub fn disk_sync(data: &Path) -> Finding {
     )
 }
 
+/// The times of several syncs, the shortest first. There is at least one.
 fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
     let file = open(data, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?;
     let mut times = Vec::new();
@@ -79,11 +81,11 @@ fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// The hard limit, which a node raises its own limit to.
+/// Checks the node's hard limit of open files, to which a node raises its soft limit.
 pub fn open_files(data: &Path) -> Finding {
-    let node = data.canonicalize().ok().and_then(|data| Daemon::find(&Service::Node(data)));
-    let of_node = node.or_else(|| Daemon::find(&Service::AnyNode)).and_then(|node| open_files_limit(node.pid));
-    let (who, limit) = match of_node {
+    let node_of_data = data.canonicalize().ok().and_then(|data| Daemon::find(&Service::Node(data)));
+    let node = node_of_data.or_else(|| Daemon::find(&Service::AnyNode));
+    let (who, limit) = match node.and_then(|node| open_files_limit(node.pid)) {
         Some(files) => ("the node", files),
         None => ("a node that is started from this shell", getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)),
     };
@@ -105,35 +107,36 @@ fn open_files_limit(pid: u32) -> Option<u64> {
 pub fn backup(is_node: bool) -> Option<Finding> {
     const ADVICE: &str = "mend the cause, and run `keelfs nightly run`";
     const HINT: &str = "this machine makes no nightly backup; turn it on with `keelfs nightly on DIR`";
-    let Some(health) = nightly::health().transpose() else {
-        return is_node.then(|| Check::Backup.good(HINT));
-    };
-    Some(match health {
-        Ok(NightlyHealth::Good(found)) => Check::Backup.good(found),
-        Ok(NightlyHealth::Bad(found, advice)) => Check::Backup.bad(found, advice),
-        Err(why) if rustix::process::geteuid().is_root() => Check::Backup.bad(why.message, ADVICE),
-        Err(why) => Check::Backup.skipped(why.message),
-    })
+    match nightly::health() {
+        Ok(None) => is_node.then(|| Check::Backup.good(HINT)),
+        Ok(Some(NightlyHealth::Good(found))) => Some(Check::Backup.good(found)),
+        Ok(Some(NightlyHealth::Bad { found, advice })) => Some(Check::Backup.bad(found, advice)),
+        Err(why) if rustix::process::geteuid().is_root() => Some(Check::Backup.bad(why.message, ADVICE)),
+        Err(why) => Some(Check::Backup.skipped(why.message)),
+    }
 }
 
+/// Checks that the certificate in this directory can be used, and does not expire soon.
 pub fn keys(directory: Option<&Path>) -> Finding {
     let check = Check::Keys;
     let Some(directory) = directory else {
         return check.skipped("no certificate in the settings, --tls or KEELFS_TLS");
     };
-    // This also finds keys that others can read.
+    // Loading also fails for a private key that other users can read.
     let keys = match Keys::load(directory) {
         Ok(keys) => keys,
         Err(why) => {
             return check.bad(why.to_string(), "without a valid certificate, this machine cannot connect to the nodes");
         }
     };
-    let (role, shown, days) = (keys.role(), directory.display(), EXPIRY_WARNING.as_secs() / 86_400);
+    let role = keys.role();
+    let shown = directory.display();
+    let days = EXPIRY_WARNING.as_secs() / 86_400;
     match valid_for(directory, EXPIRY_WARNING) {
         Ok(()) => check.good(format!(
             "the {role} certificate in {shown} is valid for more than {days} days, and its key is private"
         )),
-        // The reason is about that later day.
+        // The error is not shown, because it describes the certificate as of that future day.
         Err(_) => check.bad(
             format!("the certificate in {shown} expires within {days} days"),
             "replace it, and those of the other machines (docs/keys.md)",
@@ -153,5 +156,7 @@ pub fn fuse() -> Vec<Finding> {
 pub fn memory() -> Finding {
     let Some(limit) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
     let found = format!("{} of {} are in use", size(limit.used), size(limit.bytes));
-    Check::Memory.judge(!limit.is_close(false), found, "end other programs, or give the machine more memory")
+    let was_close = false;
+    let is_close = limit.is_close(was_close);
+    Check::Memory.judge(!is_close, found, "end other programs, or give the machine more memory")
 }
