@@ -52,6 +52,7 @@ struct NodeResult {
     is_witness: bool,
 }
 
+/// The result of the whole check. The states were compared at the log index `index`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct CheckReport {
     index: u64,
@@ -70,9 +71,10 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     }
     let roster = remote.roster().await?;
     let reports = remote.reports(&roster).await;
-    let index = reports.iter().filter_map(|report| report.applied).max();
-    let index =
-        index.ok_or_else(|| ExitError::new(Exit::Unavailable, "cannot compare the replicas: no node responds"))?;
+    let highest_applied = reports.iter().filter_map(|report| report.applied).max();
+    let index = highest_applied
+        .ok_or_else(|| ExitError::new(Exit::Unavailable, "cannot compare the replicas: no node responds"))?;
+
     let mut comparison = compare(&remote, &reports, index).await;
     if args.data || args.repair {
         scrub_all(&remote, &mut comparison.nodes, args.repair).await;
@@ -93,11 +95,11 @@ async fn compare(remote: &Remote, reports: &[NodeReport], index: u64) -> CheckRe
     CheckReport { index, agree: all_agree(&nodes), nodes }
 }
 
+/// Gets a node's hash at `index`, and then lets the node check its invariants.
 async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeResult {
-    let (id, address) = (report.id, report.address);
     let mut result = NodeResult {
-        id,
-        address,
+        id: report.id,
+        address: report.address,
         host: report.host.clone(),
         state_hash: None,
         error: report.error.clone(),
@@ -114,7 +116,7 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         }
     }
     if result.error.is_none() {
-        match remote.check_of(address, remote.deadline()).await {
+        match remote.check_of(report.address, remote.deadline()).await {
             Ok(broken) => result.broken = broken,
             Err(why) => result.error = Some(why),
         }
@@ -132,6 +134,7 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
             Err(why) => node.error = Some(format!("its data was not read: {why}")),
         }
     }
+
     while !passes.is_empty() {
         let mut waiting = Vec::new();
         let mut bytes = 0;
@@ -154,7 +157,7 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
     }
 }
 
-/// A repair builds a missing Raft snapshot again.
+/// Asks the nodes again which files they lack, because a repair builds a missing Raft snapshot again.
 async fn forget_rebuilt_files(remote: &Remote, roster: &Roster, nodes: &mut [NodeResult]) {
     let reports = remote.reports(roster).await;
     for node in nodes {
@@ -165,7 +168,7 @@ async fn forget_rebuilt_files(remote: &Remote, roster: &Roster, nodes: &mut [Nod
     }
 }
 
-/// A requested scrub of a node. The number is valid only within one run of the node's process.
+/// A requested scrub of a node. `number` counts the requests, and is valid only within one `run` of the node's process.
 struct Pass {
     run: u64,
     number: u64,
@@ -213,12 +216,13 @@ async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<Str
 }
 
 fn all_agree(nodes: &[NodeResult]) -> bool {
-    let valid = nodes.iter().all(|node| node.state_hash.is_some() && node.error.is_none() && node.broken.is_none());
-    valid
-        && nodes.iter().all(|node| unrepaired(node) == 0 && node.data_missing.is_none())
-        && nodes.windows(2).all(|pair| pair[0].state_hash == pair[1].state_hash)
+    let is_valid = |node: &NodeResult| node.state_hash.is_some() && node.error.is_none() && node.broken.is_none();
+    let has_all_data = |node: &NodeResult| unrepaired(node) == 0 && node.data_missing.is_none();
+    let are_hashes_equal = nodes.windows(2).all(|pair| pair[0].state_hash == pair[1].state_hash);
+    are_hashes_equal && nodes.iter().all(|node| is_valid(node) && has_all_data(node))
 }
 
+/// The number of damaged records that the node has found and not repaired.
 fn unrepaired(node: &NodeResult) -> u64 {
     node.scrub.as_ref().map_or(0, |scrub| scrub.damaged - scrub.mended)
 }
@@ -226,7 +230,8 @@ fn unrepaired(node: &NodeResult) -> u64 {
 fn summary(comparison: &CheckReport) -> String {
     let mut lines: Vec<_> = comparison.nodes.iter().flat_map(lines_of).collect();
     if comparison.agree {
-        let (count, index) = (comparison.nodes.len(), comparison.index);
+        let count = comparison.nodes.len();
+        let index = comparison.index;
         let hash = comparison.nodes.iter().find_map(|node| node.state_hash.as_deref()).unwrap_or_default();
         lines.push(format!("all {count} replicas agree at index {index} (hash {hash})"));
     }
@@ -236,11 +241,14 @@ fn summary(comparison: &CheckReport) -> String {
 fn lines_of(node: &NodeResult) -> Vec<String> {
     let mut lines = vec![line(node)];
     if let Some(scrub) = &node.scrub {
-        let (records, bytes, damaged, repaired) = (scrub.records, size(scrub.bytes), scrub.damaged, scrub.mended);
-        lines.push(format!("  read {records} records, {bytes}: {damaged} damaged, {repaired} of them repaired"));
+        let ScrubStatus { records, damaged, mended, .. } = scrub;
+        let bytes = size(scrub.bytes);
+        lines.push(format!("  read {records} records, {bytes}: {damaged} damaged, {mended} of them repaired"));
         lines.extend(scrub.findings.iter().map(finding));
         let more = damaged.saturating_sub(scrub.findings.len() as u64);
-        lines.extend((more > 0).then(|| format!("  … and {more} more, in the log of the node")));
+        if more > 0 {
+            lines.push(format!("  … and {more} more, in the log of the node"));
+        }
     }
     lines
 }
@@ -260,12 +268,13 @@ fn line(node: &NodeResult) -> String {
     format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or(verdict, String::as_str))
 }
 
+/// Fails unless all replicas agree. `was_repaired`: the check ran with `--repair`.
 fn conclusion(comparison: &CheckReport, was_repaired: bool) -> ExitResult {
     let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
     if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison, was_repaired))) }
 }
 
-/// Files are given up only when no node is left that could have an intact copy.
+/// The advice for damaged data. It gives files up only when no node is left that could have an intact copy.
 fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     let mut data_nodes = nodes.iter().filter(|node| !node.is_witness);
     if !was_repaired {
@@ -285,7 +294,8 @@ fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
     }
 }
 
-/// A new node copies the state of another one, so a replacement helps only if some state is intact.
+/// The advice for a node with a broken invariant. A new node copies the state of another one, so a replacement helps
+/// only if some state is intact.
 fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
     if nodes.iter().any(|node| node.error.is_none() && node.broken.is_none()) {
         "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it with \
@@ -295,12 +305,18 @@ fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
     }
 }
 
+/// The error message: each kind of problem, with its nodes and what to do.
 fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     let list = |ids: Vec<NodeId>| ids.iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
-    let broken: Vec<_> = comparison.nodes.iter().filter(|n| n.broken.is_some()).map(|n| n.id).collect();
-    let down: Vec<_> = comparison.nodes.iter().filter(|n| n.is_down).map(|n| n.id).collect();
-    let late: Vec<_> = comparison.nodes.iter().filter(|n| n.error.is_some() && !n.is_down).map(|n| n.id).collect();
-    let damaged: Vec<_> = comparison.nodes.iter().filter(|n| unrepaired(n) > 0).map(|n| n.id).collect();
+    let nodes_with = |has_problem: fn(&NodeResult) -> bool| -> Vec<NodeId> {
+        comparison.nodes.iter().filter(|node| has_problem(node)).map(|node| node.id).collect()
+    };
+    let damaged = nodes_with(|node| unrepaired(node) > 0);
+    let incomplete = nodes_with(|node| node.data_missing.is_some());
+    let broken = nodes_with(|node| node.broken.is_some());
+    let down = nodes_with(|node| node.is_down);
+    let late = nodes_with(|node| node.error.is_some() && !node.is_down);
+
     let mut parts = Vec::new();
     if !damaged.is_empty() {
         let files = in_files(comparison.nodes.iter().flat_map(|node| &node.scrub));
@@ -312,7 +328,6 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
             );
         }
     }
-    let incomplete: Vec<_> = comparison.nodes.iter().filter(|n| n.data_missing.is_some()).map(|n| n.id).collect();
     if !incomplete.is_empty() {
         parts.push(format!("with missing files: node {}. Stop no node, and see `keelfs status`", list(incomplete)));
     }
@@ -341,8 +356,8 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     format!("the replicas are not all valid and equal at index {}; {}", comparison.index, parts.join("; "))
 }
 
-/// The nodes whose hash differs from the most frequent one. `None`: another hash is as frequent, or may be with the nodes
-/// that have reported none. A broken state does not count, so that it cannot outvote an intact one.
+/// The nodes whose hash differs from the most frequent one. `None`: another hash is as frequent, or may be with the
+/// nodes that have reported none. A broken state does not count, so that it cannot outvote an intact one.
 fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     let unbroken = || nodes.iter().filter(|node| node.broken.is_none());
     let hashes = || unbroken().filter_map(|node| Some((node.id, node.state_hash.as_deref()?)));
@@ -352,8 +367,11 @@ fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     }
     let most = counts.values().max().copied().unwrap_or(0);
     let unknown = nodes.iter().filter(|node| node.state_hash.is_none()).count();
-    let is_open = counts.values().filter(|count| **count + unknown >= most).count() > 1;
-    (!is_open).then(|| hashes().filter(|(_, hash)| counts[hash] < most).map(|(node, _)| node).collect())
+    let candidates = counts.values().filter(|count| **count + unknown >= most).count();
+    if candidates > 1 {
+        return None;
+    }
+    Some(hashes().filter(|(_, hash)| counts[hash] < most).map(|(node, _)| node).collect())
 }
 
 #[cfg(test)]

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// How many locks are requested at a time.
-const STEP: u32 = 1000;
+const PAGE_LOCKS: u32 = 1000;
 
-/// The clients by their sessions.
+/// The label of each session, which names its client.
 type SessionLabels = BTreeMap<SessionId, String>;
 
 /// `keelfs locks`
@@ -37,10 +37,12 @@ pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     })
 }
 
+/// The locked files at or below `under`, and the labels of all sessions.
 async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabels), Failure> {
-    let (mut all, mut after) = (Vec::new(), Ino(0));
+    let mut all = Vec::new();
+    let mut after = Ino(0);
     loop {
-        let LockedFiles { files, next } = tree.ask(ask::locks(under, after, STEP)).await?;
+        let LockedFiles { files, next } = tree.ask(ask::locks(under, after, PAGE_LOCKS)).await?;
         all.extend(files);
         let Some(next) = next else { break };
         after = next;
@@ -49,7 +51,7 @@ async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabel
     Ok((all, sessions.into_iter().map(|entry| (entry.session, entry.label)).collect()))
 }
 
-/// A path is text if it can be, and else in hexadecimal, because JSON has only text.
+/// A file and its locks as JSON. Paths that are not UTF-8 are listed in hexadecimal, because JSON has only text.
 fn object(file: &LockedFile, clients: &SessionLabels) -> Value {
     let (text, binary): (Vec<&Bytes>, Vec<&Bytes>) =
         file.paths.iter().partition(|path| std::str::from_utf8(path).is_ok());
@@ -97,7 +99,7 @@ fn name(file: &LockedFile) -> String {
     }
 }
 
-/// `-` for the whole file. The last byte is included.
+/// The column `BYTES`: the first and the last locked byte, or `-` for the whole file.
 fn range(LockRange { start, end }: LockRange) -> String {
     match (start, end) {
         (0, u64::MAX) => "-".into(),

@@ -1,4 +1,5 @@
-//! The subcommands that report on a cluster, and change nothing.
+//! The subcommands that report on a cluster. They change no file of the user: `bench` removes the files that it
+//! creates, and `check --repair` only replaces damaged data by intact copies.
 
 pub mod bench;
 pub mod check;

@@ -17,26 +17,29 @@ use std::time::Duration;
 pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     let tree = find::cluster(&args)?.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
-    let lent = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
-    // Nodes of earlier releases do not tell.
-    let active = clients::clients(&tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default());
-    output.show(&sessions.iter().map(|entry| object(entry, &lent, &active)).collect::<Vec<_>>(), || {
-        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &lent, &active) }
+    let delegations = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
+    // Nodes of earlier releases do not report the activity of clients.
+    let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
+    let reports = clients::clients(&activity);
+
+    let objects: Vec<_> = sessions.iter().map(|entry| object(entry, &delegations, &reports)).collect();
+    output.show(&objects, || {
+        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &delegations, &reports) }
     })
 }
 
-/// For a cell of a table.
+/// A cell of a table: the text, or a dash if there is none.
 pub fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or("-".into())
 }
 
-/// The changes and the bytes of a second.
+/// The cells for the changes and the bytes per second.
 pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: bytes }: ChangeRates) -> [String; 2] {
-    let digits = usize::from(changes > 0.0 && changes < 10.0);
+    let digits = if changes > 0.0 && changes < 10.0 { 1 } else { 0 };
     [format!("{changes:.digits$}"), size(bytes as u64)]
 }
 
-/// The error of a query that nodes of earlier releases do not know.
+/// The error for a failed query of `what`. Nodes of earlier releases do not know these queries.
 pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     match failure {
         Failure::Refused(Refusal::Unsupported) => ExitError::failed(format!(
@@ -46,51 +49,25 @@ pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     }
 }
 
-fn object(entry: &SessionEntry, lent: &[DelegationEntry], active: &[ClientReport]) -> Value {
-    let report = active.iter().find(|client| client.session == entry.session.0);
+fn object(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientReport]) -> Value {
+    let (machine, _purpose) = clients::parts_of(&entry.label);
+    let report = reports.iter().find(|client| client.session == entry.session.0);
     let rates = report.map(|report| report.rates).unwrap_or_default();
-    let borrowed = lent.iter().find(|delegation| delegation.session == entry.session).map(|delegation| {
+    let borrowed = delegations.iter().find(|delegation| delegation.session == entry.session).map(|delegation| {
         let awaited = delegation.awaited.as_deref().map(String::from_utf8_lossy);
         json!({ "inodes": delegation.inodes, "path": String::from_utf8_lossy(&delegation.path), "awaited": awaited })
     });
     json!({
         "session": entry.session.0, "client": entry.label, "idle_seconds": entry.idle_ns as f64 / 1e9,
         "locked_files": entry.locked, "ephemeral_files": entry.ephemeral, "deleted_files": entry.nameless,
-        "borrowed": borrowed, "machine": clients::parts_of(&entry.label).0,
+        "borrowed": borrowed, "machine": machine,
         "release": report.and_then(|report| report.release.as_ref()),
         "options": report.and_then(|report| report.options.as_ref()),
         "changes_per_second": rates.changes_per_second, "bytes_per_second": rates.bytes_per_second,
     })
 }
 
-fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientReport]) -> String {
-    let number = |files: u32| match files {
-        0 => "-".into(),
-        many if many as usize >= SESSION_FILES_COUNTED_MAX => format!("{many} or more"),
-        few => few.to_string(),
-    };
-    let row = |entry: &SessionEntry| {
-        let borrowed = lent.iter().find(|delegation| delegation.session == entry.session);
-        let report = active.iter().find(|client| client.session == entry.session.0);
-        let [changes, bytes] = report.map_or(["-".into(), "-".into()], |report| rate_cells(report.rates));
-        [
-            entry.session.0.to_string(),
-            format!("{} ago", duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
-            number(entry.locked),
-            number(entry.ephemeral),
-            number(entry.nameless),
-            borrowed.map_or("-".into(), |delegation| match delegation.inodes {
-                ..=1 => for_stdout(&delegation.path),
-                all => format!("{} and {} more", for_stdout(&delegation.path), all - 1),
-            }),
-            borrowed.and_then(|delegation| delegation.awaited.as_deref()).map_or("-".into(), for_stdout),
-            changes,
-            bytes,
-            or_dash(report.and_then(|report| report.release.clone())),
-            or_dash(report.and_then(|report| report.options.clone())),
-            for_stdout(entry.label.as_bytes()),
-        ]
-    };
+fn table(sessions: &[SessionEntry], delegations: &[DelegationEntry], reports: &[ClientReport]) -> String {
     let heads = [
         "SESSION",
         "LAST SEEN",
@@ -105,7 +82,39 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientRe
         "OPTIONS",
         "CLIENT",
     ];
-    columns(heads, sessions.iter().map(row).collect())
+    columns(heads, sessions.iter().map(|entry| row(entry, delegations, reports)).collect())
+}
+
+fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientReport]) -> [String; 12] {
+    let borrowed = delegations.iter().find(|delegation| delegation.session == entry.session);
+    let report = reports.iter().find(|client| client.session == entry.session.0);
+    let [changes, bytes] = report.map_or(["-".into(), "-".into()], |report| rate_cells(report.rates));
+    [
+        entry.session.0.to_string(),
+        format!("{} ago", duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
+        count_cell(entry.locked),
+        count_cell(entry.ephemeral),
+        count_cell(entry.nameless),
+        borrowed.map_or("-".into(), |delegation| match delegation.inodes {
+            ..=1 => for_stdout(&delegation.path),
+            all => format!("{} and {} more", for_stdout(&delegation.path), all - 1),
+        }),
+        borrowed.and_then(|delegation| delegation.awaited.as_deref()).map_or("-".into(), for_stdout),
+        changes,
+        bytes,
+        or_dash(report.and_then(|report| report.release.clone())),
+        or_dash(report.and_then(|report| report.options.clone())),
+        for_stdout(entry.label.as_bytes()),
+    ]
+}
+
+/// The cell for a number of files. Nodes count them only up to a limit.
+fn count_cell(files: u32) -> String {
+    match files {
+        0 => "-".into(),
+        many if many as usize >= SESSION_FILES_COUNTED_MAX => format!("{many} or more"),
+        few => few.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! The results as a bar chart.
+//! The results of `keelfs bench` as a bar chart in SVG: a row for each operation, with a bar for each directory.
 
-use super::report::{Report, number};
+use super::report::{Figure, Report, number};
 use std::fmt::Write;
 
 const WIDTH: f64 = 900.0;
@@ -9,44 +9,62 @@ const BARS_WIDTH: f64 = 500.0;
 const BAR_HEIGHT: f64 = 16.0;
 const HEAD_HEIGHT: f64 = 60.0;
 const COLORS: [&str; 2] = ["#2563eb", "#d97706"];
-/// Powers of ten.
+/// The height of the strip below the rows, which has the labels of the scale.
+const FOOT_HEIGHT: f64 = 30.0;
+/// The labels of the scale, which is logarithmic, because some operations are a thousand times as fast as others.
 const SCALE: [&str; 8] = ["1", "10", "100", "1,000", "10,000", "100,000", "1 M", "10 M"];
 const DECADES: f64 = (SCALE.len() - 1) as f64;
 
-/// The scale is logarithmic, because some operations are a thousand times as fast as others.
 pub fn svg(report: &Report) -> String {
     let row_height = BAR_HEIGHT * report.directories.len() as f64 + 12.0;
-    let height = HEAD_HEIGHT + row_height * report.operations.len() as f64 + 30.0;
+    let height = HEAD_HEIGHT + row_height * report.operations.len() as f64 + FOOT_HEIGHT;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"13\">\n\
          <rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n"
     );
-    for (number, directory) in report.directories.iter().enumerate() {
-        let (left, color) = (20.0 + 430.0 * number as f64, COLORS[number % 2]);
-        let _ = writeln!(svg, "<rect x=\"{left}\" y=\"14\" width=\"12\" height=\"12\" fill=\"{color}\"/>");
-        text(&mut svg, left + 18.0, 25.0, "start", directory);
-    }
-    for (decade, label) in (0..).zip(SCALE) {
-        let x = BARS_LEFT + BARS_WIDTH * f64::from(decade) / DECADES;
-        let bottom = height - 24.0;
-        let _ = writeln!(svg, "<line x1=\"{x}\" x2=\"{x}\" y1=\"{HEAD_HEIGHT}\" y2=\"{bottom}\" stroke=\"#ddd\"/>");
-        text(&mut svg, x, height - 8.0, "middle", label);
-    }
+    draw_legend(&mut svg, &report.directories);
+    draw_scale(&mut svg, height);
     for (row, figure) in report.operations.iter().enumerate() {
-        let top = HEAD_HEIGHT + row_height * row as f64;
-        text(&mut svg, BARS_LEFT - 8.0, top + 13.0, "end", figure.name);
-        for (bar, &rate) in figure.per_second.iter().enumerate() {
-            let (y, length) = (top + BAR_HEIGHT * bar as f64, BARS_WIDTH * rate.log10().clamp(0.02, DECADES) / DECADES);
-            let (height, color) = (BAR_HEIGHT - 2.0, COLORS[bar % 2]);
-            let _ = writeln!(
-                svg,
-                "<rect x=\"{BARS_LEFT}\" y=\"{y}\" width=\"{length:.1}\" height=\"{height}\" fill=\"{color}\"/>"
-            );
-            let label = format!("{} {}/s", number(rate), figure.unit);
-            text(&mut svg, BARS_LEFT + length + 6.0, y + 12.0, "start", &label);
-        }
+        draw_row(&mut svg, figure, HEAD_HEIGHT + row_height * row as f64);
     }
     svg + "</svg>\n"
+}
+
+fn draw_legend(svg: &mut String, directories: &[String]) {
+    for (number, directory) in directories.iter().enumerate() {
+        let left = 20.0 + 430.0 * number as f64;
+        let color = COLORS[number % 2];
+        let _ = writeln!(svg, "<rect x=\"{left}\" y=\"14\" width=\"12\" height=\"12\" fill=\"{color}\"/>");
+        text(svg, left + 18.0, 25.0, "start", directory);
+    }
+}
+
+/// Draws a vertical line and a label for each power of ten.
+fn draw_scale(svg: &mut String, chart_height: f64) {
+    for (decade, label) in (0..).zip(SCALE) {
+        let x = BARS_LEFT + BARS_WIDTH * f64::from(decade) / DECADES;
+        let bottom = chart_height - 24.0;
+        let _ = writeln!(svg, "<line x1=\"{x}\" x2=\"{x}\" y1=\"{HEAD_HEIGHT}\" y2=\"{bottom}\" stroke=\"#ddd\"/>");
+        text(svg, x, chart_height - 8.0, "middle", label);
+    }
+}
+
+/// Draws the name and the bars of one operation.
+fn draw_row(svg: &mut String, figure: &Figure, top: f64) {
+    text(svg, BARS_LEFT - 8.0, top + 13.0, "end", figure.name);
+    for (bar, &rate) in figure.per_second.iter().enumerate() {
+        let y = top + BAR_HEIGHT * bar as f64;
+        // Even a rate below 1 gets a visible bar.
+        let length = BARS_WIDTH * rate.log10().clamp(0.02, DECADES) / DECADES;
+        let height = BAR_HEIGHT - 2.0;
+        let color = COLORS[bar % 2];
+        let _ = writeln!(
+            svg,
+            "<rect x=\"{BARS_LEFT}\" y=\"{y}\" width=\"{length:.1}\" height=\"{height}\" fill=\"{color}\"/>"
+        );
+        let label = format!("{} {}/s", number(rate), figure.unit);
+        text(svg, BARS_LEFT + length + 6.0, y + 12.0, "start", &label);
+    }
 }
 
 fn text(svg: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
@@ -73,7 +91,7 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::inspect::bench::report::{Figure, Hardware};
+    use crate::cli::inspect::bench::report::Hardware;
 
     #[test]
     fn names_of_directories_stay_text_in_the_chart() {

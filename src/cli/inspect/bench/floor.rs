@@ -1,7 +1,8 @@
 //! The floor: the least that a durable change costs if all nodes run on this machine.
 //!
-//! A client sends 4 KiB to a leader over TCP. The leader sends them to its followers, all write and sync them, and the
-//! leader responds when a majority has. Each is one thread that does nothing else.
+//! This measures a bare model of replication. A client sends 4 KiB to a leader over TCP. The leader sends them to its
+//! followers, all write and sync them, and the leader responds when a majority has done so. The client and each node
+//! are one thread that does nothing else. Each response is one byte.
 
 use super::operations::{FILE_BYTES, Time};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -18,24 +19,29 @@ pub fn measure(directory: &Path, nodes: usize, time: &Time) -> io::Result<Durati
     std::thread::scope(|threads| {
         let mut followers = Vec::new();
         for _ in 1..nodes {
-            let ((near, far), log) = (connect()?, log(directory)?);
-            threads.spawn(move || follow(far, &log));
-            followers.push(near);
+            let (to_follower, to_leader) = connect()?;
+            let log = create_log(directory)?;
+            threads.spawn(move || follow(to_leader, &log));
+            followers.push(to_follower);
         }
-        let ((mut client, far), log) = (connect()?, log(directory)?);
-        threads.spawn(move || lead(far, followers, &log));
+        let (mut to_leader, to_client) = connect()?;
+        let log = create_log(directory)?;
+        threads.spawn(move || lead(to_client, followers, &log));
+
         let started = Instant::now();
         let changes = time.repeat(|_| {
-            client.write_all(&[1; FILE_BYTES])?;
-            client.read_exact(&mut [0])
+            to_leader.write_all(&[1; FILE_BYTES])?;
+            to_leader.read_exact(&mut [0])
         })?;
         Ok(started.elapsed() / changes as u32)
     })
 }
 
+/// The two ends of a new TCP connection within this machine.
 fn connect() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (near, (far, from)) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?);
+    let near = TcpStream::connect(listener.local_addr()?)?;
+    let (far, from) = listener.accept()?;
     if from != near.local_addr()? {
         return Err(io::Error::other("another program has connected"));
     }
@@ -44,11 +50,12 @@ fn connect() -> io::Result<(TcpStream, TcpStream)> {
     Ok((near, far))
 }
 
-/// A file whose block exists, so that a sync writes no metadata.
-fn log(directory: &Path) -> io::Result<File> {
+/// Creates the file that stands for a node's log. Its block exists from the start, so that a sync writes no metadata.
+fn create_log(directory: &Path) -> io::Result<File> {
     let file = tempfile::tempfile_in(directory)?;
     file.write_all_at(&[0; FILE_BYTES], 0)?;
-    file.sync_all().map(|()| file)
+    file.sync_all()?;
+    Ok(file)
 }
 
 fn store(log: &File, change: &[u8]) -> io::Result<()> {
@@ -66,24 +73,34 @@ fn follow(mut leader: TcpStream, log: &File) -> io::Result<()> {
 }
 
 fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Result<()> {
-    let (mut change, mut unconfirmed) = ([0; FILE_BYTES], vec![0_usize; followers.len()]);
+    let mut change = [0; FILE_BYTES];
+    // For each follower, the number of changes that it has not confirmed yet.
+    let mut unconfirmed = vec![0_usize; followers.len()];
+    // With the leader, so many followers are a majority.
+    let followers_needed = followers.len().div_ceil(2);
     loop {
         client.read_exact(&mut change)?;
-        for (mut follower, unconfirmed) in followers.iter().zip(&mut unconfirmed) {
+        for (mut follower, count) in followers.iter().zip(&mut unconfirmed) {
             follower.write_all(&change)?;
-            *unconfirmed += 1;
+            *count += 1;
         }
         store(log, &change)?;
-        while unconfirmed.iter().filter(|count| **count == 0).count() < followers.len().div_ceil(2) {
-            let mut ready: Vec<_> = followers.iter().map(|follower| PollFd::new(follower, PollFlags::IN)).collect();
-            rustix::io::retry_on_intr(|| poll(&mut ready, None))?;
-            for (number, mut follower) in
-                followers.iter().enumerate().filter(|(at, _)| !ready[*at].revents().is_empty())
-            {
-                follower.read_exact(&mut [0])?;
-                unconfirmed[number] -= 1;
-            }
+        while unconfirmed.iter().filter(|count| **count == 0).count() < followers_needed {
+            receive_confirmations(&followers, &mut unconfirmed)?;
         }
         client.write_all(&[1])?;
     }
+}
+
+/// Waits until a follower responds, and reads one confirmation from each follower that has sent one.
+fn receive_confirmations(followers: &[TcpStream], unconfirmed: &mut [usize]) -> io::Result<()> {
+    let mut polled: Vec<_> = followers.iter().map(|follower| PollFd::new(follower, PollFlags::IN)).collect();
+    rustix::io::retry_on_intr(|| poll(&mut polled, None))?;
+    for (number, mut follower) in followers.iter().enumerate() {
+        if !polled[number].revents().is_empty() {
+            follower.read_exact(&mut [0])?;
+            unconfirmed[number] -= 1;
+        }
+    }
+    Ok(())
 }

@@ -1,6 +1,8 @@
 //! `keelfs bench`: how fast a directory is, and what the disk and the network of this machine allow.
 //!
-//! Each operation runs on one directory after the other, so that both meet the same load of the machine.
+//! The [`operations`] use ordinary system calls, so the directory may be on any file system. With `--compare`, each
+//! operation runs on one directory after the other, so that both meet the same load of the machine. For context, the
+//! subcommand also measures a disk sync, a round trip to each node, and the [`floor`] of a durable change.
 
 mod chart;
 mod floor;
@@ -22,32 +24,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often the disk and the network are asked. The fastest answer counts.
+/// How often a disk sync and a round trip are measured. The fastest time counts.
 const TRIES: usize = 10;
-/// The nodes of the floor if no cluster is found.
-const NODES: usize = 5;
+/// The number of nodes for the floor, if no cluster is found.
+const DEFAULT_NODES: usize = 5;
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     let mut signals = Signals::listen()?;
     let directories: Vec<PathBuf> = std::iter::once(args.directory).chain(args.compare).collect();
-    let is_stopped = Arc::new(AtomicBool::new(false));
-    let (of_thread, stopped) = (directories.clone(), is_stopped.clone());
     let round_trip_ms = tokio::select! {
         times = round_trips(&args.remote) => times,
         () = signals.next() => return Err(ExitError::failed("interrupted")),
     };
-    let nodes = Some(round_trip_ms.len()).filter(|nodes| *nodes > 0).unwrap_or(NODES);
-    let mut measuring = tokio::task::spawn_blocking(move || {
-        let operations = measure(&of_thread, args.time, &stopped)?;
-        let time = Time { end: Instant::now() + args.time, is_stopped: &stopped };
-        let floor = floor::measure(Path::new(DISK), nodes, &time).ok();
-        ExitResult::Ok((operations, floor.map(|time| Floor { nodes, ms: time.as_secs_f64() * 1000.0 })))
+    let nodes = if round_trip_ms.is_empty() { DEFAULT_NODES } else { round_trip_ms.len() };
+
+    // The measurements block, so they get a thread. A signal tells that thread to stop.
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let mut measuring = tokio::task::spawn_blocking({
+        let directories = directories.clone();
+        let is_stopped = is_stopped.clone();
+        move || {
+            let operations = measure(&directories, args.time, &is_stopped)?;
+            let floor = measure_floor(nodes, args.time, &is_stopped);
+            ExitResult::Ok((operations, floor))
+        }
     });
     let measured = tokio::select! {
         measured = &mut measuring => measured,
         () = signals.next() => {
-            // The thread removes its files.
+            // Wait for the thread, which removes its files.
             is_stopped.store(true, Ordering::Relaxed);
             measuring.await
         }
@@ -56,6 +62,7 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     if is_stopped.load(Ordering::Relaxed) {
         return Err(ExitError::failed("interrupted; the files of the benchmark are removed"));
     }
+
     let machine = Hardware { disk_sync_ms: disk_sync_ms(), round_trip_ms, floor };
     let names = directories.iter().map(|path| path.to_string_lossy().into_owned()).collect();
     let report = Report { directories: names, operations, machine };
@@ -65,7 +72,8 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     output.show(&report, || report::text(&report, &directories))
 }
 
-fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<Figure>> {
+/// Runs each operation in each directory, for `duration` each.
+fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<Figure>> {
     let works: Vec<WorkDirectory> =
         directories.iter().map(|directory| WorkDirectory::new(directory)).collect::<ExitResult<_>>()?;
     let mut progress = Progress::new();
@@ -74,7 +82,8 @@ fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> 
         progress.show(&format!("{} of {}: {}", number + 1, OPERATIONS.len(), operation.name));
         let mut per_second = Vec::new();
         for (work, directory) in works.iter().zip(directories) {
-            let (started, time) = (Instant::now(), Time { end: Instant::now() + time, is_stopped });
+            let started = Instant::now();
+            let time = Time { end: Instant::now() + duration, is_stopped };
             let amount = (operation.run)(work, &time);
             let amount = amount.context(|| format!("cannot {} in {}", operation.name, directory.display()))?;
             per_second.push(amount as f64 / started.elapsed().as_secs_f64());
@@ -87,14 +96,26 @@ fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> 
     Ok(figures)
 }
 
-fn disk_sync_ms() -> Option<f64> {
-    let work = WorkDirectory::new(Path::new(DISK)).ok()?;
-    fastest_ms((0..TRIES).map(|_| {
-        let started = Instant::now();
-        work.write_synced().ok().map(|()| started.elapsed())
-    }))
+fn measure_floor(nodes: usize, duration: Duration, is_stopped: &AtomicBool) -> Option<Floor> {
+    let time = Time { end: Instant::now() + duration, is_stopped };
+    let per_change = floor::measure(Path::new(DISK), nodes, &time).ok()?;
+    Some(Floor { nodes, ms: per_change.as_secs_f64() * 1000.0 })
 }
 
+fn disk_sync_ms() -> Option<f64> {
+    let work = WorkDirectory::new(Path::new(DISK)).ok()?;
+    let mut times = Vec::new();
+    for _ in 0..TRIES {
+        let started = Instant::now();
+        let written = work.write_synced();
+        if written.is_ok() {
+            times.push(started.elapsed());
+        }
+    }
+    fastest_ms(&times)
+}
+
+/// The time of a request to each node that responds, in milliseconds.
 async fn round_trips(remote: &RemoteArgs) -> BTreeMap<NodeId, f64> {
     // Without a cluster, the directories are measured all the same.
     let Ok(remote) = find::cluster(remote) else { return BTreeMap::new() };
@@ -105,16 +126,18 @@ async fn round_trips(remote: &RemoteArgs) -> BTreeMap<NodeId, f64> {
         for _ in 0..TRIES {
             let started = Instant::now();
             let response = remote.status_of(address, started + NODE_TIMEOUT).await;
-            times.push(response.ok().map(|_| started.elapsed()));
-            if times.contains(&None) {
+            if response.is_err() {
                 break;
             }
+            times.push(started.elapsed());
         }
-        found.extend(fastest_ms(times.into_iter()).map(|ms| (node, ms)));
+        if let Some(ms) = fastest_ms(&times) {
+            found.insert(node, ms);
+        }
     }
     found
 }
 
-fn fastest_ms(times: impl Iterator<Item = Option<Duration>>) -> Option<f64> {
-    times.flatten().min().map(|time| time.as_secs_f64() * 1000.0)
+fn fastest_ms(times: &[Duration]) -> Option<f64> {
+    times.iter().min().map(|time| time.as_secs_f64() * 1000.0)
 }

@@ -17,6 +17,7 @@ const LARGE_MIB: usize = 256;
 /// The operation that is compared with the [floor](super::floor).
 pub const DURABLE_CHANGE: &str = "write and sync 4 KiB";
 
+/// One measured operation. `run` repeats it, and returns how many units it has done.
 pub struct Operation {
     pub name: &'static str,
     /// What `run` counts.
@@ -71,7 +72,7 @@ impl Time<'_> {
         Instant::now() < self.end && !self.is_stopped.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of steps. There is at least one.
+    /// Calls `step` with 0, 1, 2, … until the time is over. Returns the number of steps, which is at least one.
     pub fn repeat<T>(&self, mut step: impl FnMut(usize) -> io::Result<T>) -> io::Result<usize> {
         let mut done = 0;
         while done == 0 || self.remains() {
@@ -98,10 +99,16 @@ impl WorkDirectory {
         self.path.join(format!("f{}", number % FILES))
     }
 
-    /// Takes as long as it needs, because later operations expect that all files were handled.
+    /// Calls `step` for each of the files. This ignores the end of `time`, because later operations expect that all
+    /// files were handled.
     fn each_file(&self, time: &Time, step: impl Fn(PathBuf) -> io::Result<()>) -> io::Result<usize> {
-        let mut running = (0..FILES).take_while(|_| !time.is_stopped.load(Ordering::Relaxed));
-        running.try_for_each(|number| step(self.file(number))).map(|()| FILES)
+        for number in 0..FILES {
+            if time.is_stopped.load(Ordering::Relaxed) {
+                break;
+            }
+            step(self.file(number))?;
+        }
+        Ok(FILES)
     }
 
     pub fn write_synced(&self) -> io::Result<()> {
@@ -136,7 +143,8 @@ fn fstat(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
 }
 
 fn read(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
-    let (file, mut buffer) = (File::open(work.file(0))?, [0; FILE_BYTES]);
+    let file = File::open(work.file(0))?;
+    let mut buffer = [0; FILE_BYTES];
     time.repeat(|_| file.read_exact_at(&mut buffer, 0))
 }
 
@@ -151,6 +159,7 @@ fn lock(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
 fn rename(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let names = [work.file(0), work.path.join("renamed")];
     let steps = time.repeat(|step| fs::rename(&names[step % 2], &names[(step + 1) % 2]))?;
+    // Later operations expect the file under its first name.
     if steps % 2 == 1 {
         fs::rename(&names[1], &names[0])?;
     }
@@ -158,9 +167,10 @@ fn rename(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
 }
 
 fn write_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
-    let (mut file, mebibyte) = (File::create_new(work.path.join("large"))?, vec![7; 1 << 20]);
+    let mut file = File::create_new(work.path.join("large"))?;
+    let mebibyte = vec![7; 1 << 20];
     let mut written = 0;
-    while written == 0 || written < LARGE_MIB && time.remains() {
+    while written == 0 || (written < LARGE_MIB && time.remains()) {
         file.write_all(&mebibyte)?;
         written += 1;
     }
@@ -180,6 +190,7 @@ fn read_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     })
 }
 
+/// Creates directories of ten files each, and sets the time and the mode of each file, as tar does.
 fn unpack(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let files = time.repeat(|step| {
         let directory = work.path.join(format!("tree{}", step / 10));
@@ -191,22 +202,27 @@ fn unpack(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
         file.set_modified(std::time::UNIX_EPOCH)?;
         file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
     })?;
-    File::open(&work.path)?.sync_all().map(|()| files)
+    File::open(&work.path)?.sync_all()?;
+    Ok(files)
 }
 
 fn append(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let open = || OpenOptions::new().append(true).create(true).open(work.path.join("log"));
     let lines = time.repeat(|_| open()?.write_all(b"a line\n"))?;
-    open()?.sync_data().map(|()| lines)
+    open()?.sync_data()?;
+    Ok(lines)
 }
 
-/// With a rollback journal.
+/// Imitates a commit of SQLite with a rollback journal: three pages go to the journal, and then to the database.
 fn commit(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
-    let (database, journal) = (File::create_new(work.path.join("database"))?, work.path.join("journal"));
+    let database = File::create_new(work.path.join("database"))?;
+    let journal = work.path.join("journal");
     time.repeat(|_| {
         flock(&database, FlockOperation::LockExclusive)?;
         for file in [&File::create_new(&journal)?, &database] {
-            (0..3).try_for_each(|page| file.write_all_at(&[1; FILE_BYTES], page * FILE_BYTES as u64))?;
+            for page in 0..3 {
+                file.write_all_at(&[1; FILE_BYTES], page * FILE_BYTES as u64)?;
+            }
             file.sync_data()?;
         }
         fs::remove_file(&journal)?;

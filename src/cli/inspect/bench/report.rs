@@ -1,4 +1,4 @@
-//! The results, and their table.
+//! The results of `keelfs bench`, and their form as text.
 
 use super::operations::DURABLE_CHANGE;
 use crate::cli::output::{columns, for_stdout};
@@ -18,16 +18,17 @@ pub struct Report {
     pub machine: Hardware,
 }
 
+/// The result of one operation.
 #[derive(Debug, Serialize)]
 pub struct Figure {
     pub name: &'static str,
     /// What is counted.
     pub unit: &'static str,
-    /// For each directory.
+    /// The rate in each directory.
     pub per_second: Vec<f64>,
 }
 
-/// What no replicated file system on this machine can exceed.
+/// The times of this machine's disk and network, which no replicated file system here can beat.
 #[derive(Debug, Serialize)]
 pub struct Hardware {
     /// A synced write of 4 KiB. `None`: not possible in `/var/tmp`.
@@ -45,17 +46,17 @@ pub struct Floor {
     pub ms: f64,
 }
 
+/// A table of the rates in one or two directories, followed by the times of the hardware.
 pub fn text(report: &Report, directories: &[PathBuf]) -> String {
-    let cell = |column: usize, value: &dyn Fn(usize) -> String| {
-        if column < directories.len() { value(column) } else { "-".into() }
-    };
-    let head = |column| cell(column, &|column| for_stdout(directories[column].as_os_str().as_bytes()));
+    // Without a second directory, its column has only dashes, and is left out.
+    let heads =
+        [0, 1].map(|column| directories.get(column).map_or("-".into(), |path| for_stdout(path.as_os_str().as_bytes())));
     let rows = report.operations.iter().map(|figure| {
-        let rate = |column| cell(column, &|column| number(figure.per_second[column]));
+        let rate = |column: usize| figure.per_second.get(column).map_or("-".into(), |rate| number(*rate));
         [figure.name.to_string(), format!("{}/s", figure.unit), rate(0), rate(1)]
     });
-    let heads = [head(0), head(1)];
     let table = columns(["OPERATION", "", &heads[0], &heads[1]], rows.collect());
+
     let mut lines = vec![table, String::new()];
     if let Some(ms) = report.machine.disk_sync_ms {
         lines.push(format!("This machine's disk needs {ms:.2} ms to sync a write ({DISK})."));
@@ -68,16 +69,17 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     }
     let change = report.operations.iter().find(|figure| figure.name == DURABLE_CHANGE);
     if let (Some(Floor { nodes, ms }), Some(change)) = (&report.machine.floor, change) {
-        let (taken, unit) = (1000.0 / change.per_second[0], if *nodes == 1 { "node" } else { "nodes" });
+        let taken = 1000.0 / change.per_second[0];
+        let unit = if *nodes == 1 { "node" } else { "nodes" };
         lines.push(format!("The floor of a durable change, with {nodes} {unit} on this machine, is {ms:.2} ms."));
-        // What is below the floor is not replicated.
+        // A directory that is faster than the floor is not replicated, so a factor would mean nothing.
         let factor = if taken >= *ms { format!(": {:.1} times the floor", taken / ms) } else { String::new() };
         lines.push(format!("In {}, it takes {taken:.2} ms{factor}.", heads[0]));
     }
     lines.join("\n")
 }
 
-/// With three digits, or as many as the integer has.
+/// Formats a rate with three digits, or as many as its integer part has, and with commas between the thousands.
 pub fn number(value: f64) -> String {
     let decimals = match value {
         ..10.0 => 2,
@@ -85,10 +87,10 @@ pub fn number(value: f64) -> String {
         _ => 0,
     };
     let text = format!("{value:.decimals$}");
-    let (integer, fraction) = text.split_once('.').map_or((text.as_str(), None), |(a, b)| (a, Some(b)));
+    let (integer, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
     let groups: Vec<&str> =
         integer.as_bytes().rchunks(3).rev().filter_map(|group| std::str::from_utf8(group).ok()).collect();
-    groups.join(",") + &fraction.map(|digits| format!(".{digits}")).unwrap_or_default()
+    groups.join(",") + fraction
 }
 
 #[cfg(test)]

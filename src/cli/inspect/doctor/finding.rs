@@ -27,11 +27,18 @@ pub enum Check {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub check: Check,
+    /// What the check has found, for the user.
     pub found: String,
     /// What to change. `None`: nothing.
     pub change: Option<String>,
     /// It was not possible to check this.
     pub skipped: bool,
+}
+
+impl Finding {
+    pub fn needs_change(&self) -> bool {
+        self.change.is_some()
+    }
 }
 
 impl Check {
@@ -47,7 +54,7 @@ impl Check {
         Finding { skipped: true, ..self.good(why) }
     }
 
-    /// `is_good` decides whether the change is needed.
+    /// A good finding if `is_good`, and otherwise a bad one that asks for `change`.
     pub fn judge(self, is_good: bool, found: String, change: &str) -> Finding {
         if is_good { self.good(found) } else { self.bad(found, change) }
     }

@@ -1,8 +1,11 @@
 //! `keelfs doctor`: what to change on this machine and its connections, the most important first.
 //!
-//! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are
-//! constants beside the checks. The subcommand changes nothing, and ends within ten seconds. The problems of the
-//! cluster as a whole are those of `keelfs status`.
+//! Each check is a function that compares what it finds with a threshold, and returns a [`Finding`]. For example, a
+//! disk sync of 35 ms exceeds the threshold of 20 ms, so the finding advises a faster disk. The thresholds and their
+//! reasons are constants beside the checks.
+//!
+//! The subcommand changes nothing, and ends within ten seconds, even if a disk, a mount or a node hangs. The problems
+//! of the cluster as a whole are those that `keelfs status` reports.
 
 mod finding;
 mod machine;
@@ -28,34 +31,31 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The time limit for finding the addresses of the nodes, and then that of the checks of the connections.
 const CHECK_TIME: Duration = Duration::from_secs(4);
-/// A silent node delays several requests in a row.
+/// The time limit for the overview of the cluster. It is longer, because a silent node delays several requests in a
+/// row.
 const OVERVIEW_TIME: Duration = Duration::from_secs(9);
+/// The time limit for looking up the names of the members, within the overview.
 const LOOKUP_TIME: Duration = Duration::from_secs(2);
-/// The checks of this machine run beside both steps.
+/// The time limit for the checks of this machine, which run beside both steps of [`CHECK_TIME`].
 const LOCAL_CHECK_TIME: Duration = CHECK_TIME.saturating_mul(2);
 
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     let local = Arc::new(find::node(&args.local)?);
-    let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
+    let has_data = args.local.data.is_some() || local.data.exists();
+    let data = has_data.then(|| local.data.clone());
     let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
     let is_superseded = local.open_node().is_ok_and(|node| node.is_superseded());
+
     let (machine, connections) =
         tokio::join!(check_machine(local.clone(), data, keys), check_connections(args.remote, local));
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
-    // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps.
-    if is_superseded && findings.iter().any(|finding| finding.check == Check::Service && finding.change.is_some()) {
-        findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
-    }
-    // The files of revoked keys look good, and so does a mount whose users still have its dead predecessor.
-    for check in [Check::Keys, Check::Mounts, Check::Nodes, Check::DiskSpace] {
-        if findings.iter().any(|finding| finding.check == check && finding.change.is_some()) {
-            findings.retain(|finding| finding.check != check || finding.change.is_some());
-        }
-    }
-    findings.sort_by_key(|finding| (finding.change.is_none(), finding.skipped, finding.check));
+    drop_misleading(&mut findings, is_superseded);
+
+    // What needs a change comes first, and what was not checked comes last.
+    findings.sort_by_key(|finding| (!finding.needs_change(), finding.skipped, finding.check));
     output.show(&findings, || text(&findings))?;
-    match findings.iter().filter(|finding| finding.change.is_some()).count() {
+    match findings.iter().filter(|finding| finding.needs_change()).count() {
         0 if findings.iter().any(|finding| finding.skipped) => {
             output.print_text("\nof what was checked, nothing needs a change")
         }
@@ -65,9 +65,31 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     }
 }
 
+/// Removes the findings that would distract from the real problem. `is_superseded`: `keelfs recover` has replaced the
+/// cluster of this machine's node.
+fn drop_misleading(findings: &mut Vec<Finding>, is_superseded: bool) {
+    // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps.
+    if is_superseded && has_failed(findings, Check::Service) {
+        findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
+    }
+    // These checks have several findings, and a good one must not contradict a bad one. For example, the files of a
+    // revoked certificate look good, and so does a mount whose users still have its dead predecessor.
+    for check in [Check::Keys, Check::Mounts, Check::Nodes, Check::DiskSpace] {
+        if has_failed(findings, check) {
+            findings.retain(|finding| finding.check != check || finding.needs_change());
+        }
+    }
+}
+
+fn has_failed(findings: &[Finding], check: Check) -> bool {
+    findings.iter().any(|finding| finding.check == check && finding.needs_change())
+}
+
+/// A check of this machine, and the function that runs it.
 type LocalCheck = (Check, Box<dyn FnOnce() -> Vec<Finding> + Send>);
 
-/// Each check gets a thread, because a disk or a mount may not respond.
+/// Runs the checks of this machine. Each gets a thread, because a disk or a mount may not respond. `data` is the node's
+/// data directory, and `keys` is the certificate directory.
 async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Finding> {
     let with_data = |check: Check, run: fn(&Path) -> Finding| -> LocalCheck {
         let data = data.clone();
@@ -99,6 +121,8 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
     join_all(of_storage.into_iter().chain(others)).await.concat()
 }
 
+/// Runs one check with a time limit. A timeout is a bad finding if there is advice for it, and otherwise skips the
+/// check.
 async fn run_in_time((check, run): LocalCheck, advice_after_timeout: Option<&str>) -> Vec<Finding> {
     let late = format!("no result within {LOCAL_CHECK_TIME:?}");
     match (timeout(LOCAL_CHECK_TIME, tokio::task::spawn_blocking(run)).await, advice_after_timeout) {
@@ -109,52 +133,58 @@ async fn run_in_time((check, run): LocalCheck, advice_after_timeout: Option<&str
     }
 }
 
+/// Runs the checks that need the nodes.
 async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> {
-    let is_own_cluster =
-        args.node.is_none() && args.dir.is_none() && matches!(client::nodes_of_environment(), Ok(None));
+    let has_cluster_flag = args.node.is_some() || args.dir.is_some();
+    let is_own_cluster = !has_cluster_flag && matches!(client::nodes_of_environment(), Ok(None));
     if is_own_cluster && args.tls.is_none() && local.needs_root() {
         return vec![Check::Nodes.skipped("only root can read the private key of this machine")];
     }
     let deadline = Instant::now() + OVERVIEW_TIME;
-    // This may look up names.
-    let remote = match timeout(
-        CHECK_TIME,
-        tokio::task::spawn_blocking(move || find::cluster_with_own_keys(&args, &local)),
-    )
-    .await
-    {
-        Ok(Ok(remote)) => remote,
-        _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
-    };
-    let remote = match remote {
+    let remote = match find_cluster(args, local).await {
         Ok(remote) => remote,
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
         Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
     };
-    let (probes, overview, access) = tokio::join!(
+
+    let (probes, overview, snapshot_access) = tokio::join!(
         nodes::probe_all(&remote, CHECK_TIME),
         timeout_at(deadline, overview(&remote)),
         timeout(CHECK_TIME, check_snapshot_access(&remote))
     );
     let overview = overview.ok().flatten();
+
     let own_list = std::fs::read_to_string(NODES).ok().filter(|_| is_own_cluster).and_then(|list| list.parse().ok());
     let mut findings = nodes::reached(&probes, overview.as_ref(), own_list);
     match &overview {
         Some(overview) => findings.extend(nodes::problems(overview, &probes).into_iter().chain(schedules(overview))),
-        None if findings.iter().any(|finding| finding.change.is_some()) => {}
+        // A finding about the connections already explains why there is no overview.
+        None if findings.iter().any(Finding::needs_change) => {}
         None => findings.push(Check::Cluster.bad("not all members have answered in time", "see `keelfs status`")),
     }
     findings.extend(nodes::clocks(&probes));
+    findings.extend(nodes::round_trips(&probes));
+    findings.extend(nodes::versions(&probes));
+    findings.extend(snapshot_access.ok().flatten());
     findings
-        .extend([nodes::round_trips(&probes), nodes::versions(&probes), access.ok().flatten()].into_iter().flatten());
-    findings
+}
+
+/// Finds the cluster on another thread and with a time limit, because the lookup of names may hang.
+async fn find_cluster(args: RemoteArgs, local: Arc<Local>) -> ExitResult<Remote> {
+    let finding = tokio::task::spawn_blocking(move || find::cluster_with_own_keys(&args, &local));
+    match timeout(CHECK_TIME, finding).await {
+        Ok(Ok(remote)) => remote,
+        _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
+    }
 }
 
 async fn overview(remote: &Remote) -> Option<Overview> {
-    Some(remote.overview(remote.roster().await.ok()?, LOOKUP_TIME).await)
+    let roster = remote.roster().await.ok()?;
+    Some(remote.overview(roster, LOOKUP_TIME).await)
 }
 
-/// A cluster may do without snapshots, so that is only mentioned. `None`: no node tells, or a schedule fails.
+/// Reports the schedules of snapshots. A cluster may do without snapshots, so the finding is always good. `None`: no
+/// node tells the schedules, or a schedule fails.
 fn schedules(overview: &Overview) -> Option<Finding> {
     let report = overview.tree_snapshots.as_ref().filter(|report| report.failing_schedules.is_empty())?;
     Some(Check::Snapshots.good(match &report.schedules[..] {
@@ -163,27 +193,34 @@ fn schedules(overview: &Overview) -> Option<Finding> {
     }))
 }
 
-/// The risk is only mentioned, because the options of other machines are unknown. `None`: there is no snapshot.
+/// Checks that no real directory hides the snapshots, and mentions who can read them. That risk is only mentioned,
+/// because the mount options of other machines are unknown. `None`: no snapshot is known.
 async fn check_snapshot_access(remote: &Remote) -> Option<Finding> {
     let tree = remote.tree().await.ok()?;
-    tree.snapshots().await.ok()?.first()?;
+    if tree.snapshots().await.ok()?.is_empty() {
+        return None;
+    }
     Some(match tree.hidden_snapshots().await {
         Some((what, advice)) => Check::Snapshots.bad(what, advice),
         None => Check::Snapshots.good(format!("by default, {}", client::SNAPSHOTS_RISK)),
     })
 }
 
+/// A numbered list of what needs a change, followed by a table of the other findings.
 fn text(findings: &[Finding]) -> String {
-    let changes = findings.iter().filter_map(|finding| Some((finding, finding.change.as_ref()?)));
-    let changes = changes.enumerate().map(|(number, (finding, change))| {
+    let mut paragraphs = Vec::new();
+    let mut rows = Vec::new();
+    for finding in findings {
+        let name = finding.check.name();
         let found = for_stdout(finding.found.as_bytes());
-        format!("{}. {}: {found}\n   {}\n", number + 1, finding.check.name(), for_stdout(change.as_bytes()))
-    });
-    let others = findings.iter().filter(|finding| finding.change.is_none());
-    let rows = others.map(|finding| {
-        let state = if finding.skipped { "not checked" } else { "good" };
-        [finding.check.name().to_string(), state.into(), for_stdout(finding.found.as_bytes())]
-    });
-    let table = columns(["CHECK", "RESULT", "FOUND"], rows.collect());
-    changes.chain([table]).collect::<Vec<_>>().join("\n")
+        if let Some(change) = &finding.change {
+            let number = paragraphs.len() + 1;
+            paragraphs.push(format!("{number}. {name}: {found}\n   {}\n", for_stdout(change.as_bytes())));
+        } else {
+            let result = if finding.skipped { "not checked" } else { "good" };
+            rows.push([name.to_string(), result.into(), found]);
+        }
+    }
+    paragraphs.push(columns(["CHECK", "RESULT", "FOUND"], rows));
+    paragraphs.join("\n")
 }

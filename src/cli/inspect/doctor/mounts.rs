@@ -1,4 +1,8 @@
 //! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
+//!
+//! A mount keeps the program and the options of its start. For example, after `hard` is added to a line of
+//! `/etc/fstab`, the running mount still lacks it, and the finding advises `keelfs remount`. A mount may also be
+//! missing, dead or silent. In this file, `servers` are the processes that serve mounts on this machine.
 
 use super::finding::{Check, Finding};
 use super::volumes;
@@ -21,20 +25,24 @@ use std::path::{Path, PathBuf};
 
 const CHECK: Check = Check::Mounts;
 
-/// A mount as a file describes it.
+/// A mount as the node's settings or `/etc/fstab` ask for it.
 struct Wanted {
+    /// The file that asks for the mount.
     file: String,
-    /// The directory of the tree. `None`: it cannot differ.
+    /// The directory of the tree that the mount should show. `None`: there is nothing to compare, as for the node's
+    /// mount.
     directory: Option<String>,
-    /// Separated by commas.
+    /// The mount options, separated by commas.
     options: String,
-    /// The command that makes it.
+    /// The shell command that makes the mount.
     command: String,
+    /// The node makes this mount.
     is_of_node: bool,
-    /// Whether `keelfs remount` replaces it.
+    /// Whether `keelfs remount` replaces the mount.
     can_remount: bool,
 }
 
+/// Checks each mount that exists or should exist.
 pub fn check(local: &Local) -> Vec<Finding> {
     let existing = table::mounts().into_iter().filter(|mount| mount.is_ours());
     let mut mounts: BTreeMap<PathBuf, Option<Wanted>> = existing.map(|mount| (mount.path, None)).collect();
@@ -42,24 +50,31 @@ pub fn check(local: &Local) -> Vec<Finding> {
         mounts.insert(points::absolute(&path).unwrap_or(path), Some(wanted));
     }
     let servers = Daemon::all(&Service::AnyMount);
-    // At the same time: each may take some seconds.
+
+    // Check all mounts at the same time, because each may take some seconds.
     let mut findings: Vec<Finding> = std::thread::scope(|scope| {
-        let judged: Vec<_> =
-            mounts.iter().map(|(path, wanted)| scope.spawn(|| judge(path, wanted.as_ref(), &servers))).collect();
+        let threads: Vec<_> =
+            mounts.iter().map(|(path, wanted)| scope.spawn(|| check_mount(path, wanted.as_ref(), &servers))).collect();
         let failed = |_| CHECK.skipped("the check of a mount has failed");
-        judged.into_iter().map(|judged| judged.join().unwrap_or_else(failed)).collect()
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(failed)).collect()
     });
     findings.extend(check_detached(&servers));
+
     let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
-    if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
+    let is_client_with_mount = wants_mount && Path::new(NODES).exists();
+    if is_client_with_mount && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
 }
 
+/// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.
 fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
     let (file, settings) = local.settings_of_node()?;
-    DataDirectory::open(&settings.data).ok().filter(|own| !own.removed)?;
+    let directory = DataDirectory::open(&settings.data).ok()?;
+    if directory.removed {
+        return None;
+    }
     let has_unit = local.settings_of_package().is_some() && manager::has_node_unit();
     let command = if has_unit { "systemctl restart keelfs".into() } else { local.start_command() };
     let wanted = Wanted {
@@ -75,12 +90,15 @@ fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
 
 /// Whether the mounts of `keelfs setup` are prepared for containers.
 pub fn check_containers(local: &Local) -> Vec<Finding> {
-    let of_node = local.settings_of_package().and_then(|_| of_node(local)).map(|(path, own)| (path, own.options));
-    let of_client = fstab::lines_of_client().into_iter().map(|line| (line.target, line.options));
-    let mounts: BTreeMap<PathBuf, String> = of_node.into_iter().chain(of_client).collect();
+    let node_mount = local.settings_of_package().and_then(|_| of_node(local)).map(|(path, own)| (path, own.options));
+    let client_mounts = fstab::lines_of_client().into_iter().map(|line| (line.target, line.options));
+    // The options of each mount, by mount point.
+    let mounts: BTreeMap<PathBuf, String> = node_mount.into_iter().chain(client_mounts).collect();
     if containers::are_chosen() {
         return check_container_options(mounts).into_iter().chain(check_listed_units()).collect();
     }
+
+    // The machine is not prepared for containers. That is a problem only if a container uses a mount.
     let Some(hint) = containers::hint().filter(|_| !mounts.is_empty()) else { return Vec::new() };
     let points: Vec<_> = mounts.into_keys().chain(fstab::lines().into_iter().map(|line| line.target)).collect();
     let Some(user) = volumes::container_using(&points) else { return vec![CHECK.good(hint)] };
@@ -104,9 +122,10 @@ fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding>
     ))
 }
 
+/// Checks that systemd knows each unit that the user has added to the list of the mount's users.
 fn check_listed_units() -> Option<Finding> {
     let mut unknown = containers::added_units();
-    // systemd shows only the instances of a template.
+    // systemd shows only the instances of a template, so `name@.service` is looked up as `name@any.service`.
     unknown.retain(|name| units::show(&[name.replace("@.", "@any.")]).is_ok_and(|found| found.is_empty()));
     if unknown.is_empty() {
         return None;
@@ -117,6 +136,7 @@ fn check_listed_units() -> Option<Finding> {
     ))
 }
 
+/// The mounts that `/etc/fstab` asks for. A mount on demand counts only while it is mounted.
 fn of_fstab() -> Vec<(PathBuf, Wanted)> {
     let mut all = Vec::new();
     for line in fstab::lines() {
@@ -140,7 +160,8 @@ fn of_fstab() -> Vec<(PathBuf, Wanted)> {
     all
 }
 
-fn judge(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
+/// Checks one mount. `wanted` is `None` if no file asks for it.
+fn check_mount(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
     let shown = shell_word(path);
     if let Some(Wanted { file, options, command, .. }) = wanted {
         if let Err(why) = check_options(options) {
@@ -150,6 +171,8 @@ fn judge(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
             return CHECK.bad(format!("{file} asks for {shown}, which is not mounted"), format!("run `{command}`"));
         }
     }
+
+    // The advice for mounting again: `remount` does it by hand, and `renew` prefers `keelfs remount`.
     let remount = match wanted {
         Some(wanted) => format!("end the programs that use it, and run `keelfs umount {shown} && {}`", wanted.command),
         None => format!("run `keelfs umount {shown}`, and mount it again"),
@@ -176,7 +199,8 @@ fn judge(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
     }
 }
 
-/// A lazy unmount would not do: the programs would go on waiting in the detached mount.
+/// The advice for a mount that does not respond. It ends the mount's process, because after a lazy unmount alone, the
+/// programs would go on waiting in the detached mount.
 fn remedy_for_silence(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> String {
     let server =
         table::mounted_at(path).and_then(|mount| servers.iter().find(|server| is_served_by(&mount, server.pid)));
@@ -200,7 +224,8 @@ fn remedy_for_stop(server: &Daemon) -> String {
     format!("its process is stopped, so programs there wait: run `kill -CONT {}`", server.pid)
 }
 
-/// After a lazy unmount, no path leads to a mount, but programs may still wait in it.
+/// Finds stopped processes whose mounts are detached. After a lazy unmount, no path leads to a mount, but programs may
+/// still wait in it.
 fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
     let mounts = table::mounts();
     let mut findings = Vec::new();
@@ -213,13 +238,14 @@ fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
     findings
 }
 
+/// Fails if a mount with these options would fail.
 fn check_options(options: &str) -> ExitResult {
     let mut others = Vec::new();
     for option in fuse::split(options) {
         match option.strip_prefix(TLS_OPTION) {
             None if option == "bind" || option == "rbind" => return Ok(()),
             None => others.push(option),
-            // Root makes these mounts, and other users cannot read its keys.
+            // Root makes these mounts, and other users cannot read root's private key.
             Some(keys) if rustix::process::geteuid().is_root() => drop(Keys::load(Path::new(keys))?),
             Some(_) => {}
         }
@@ -227,30 +253,42 @@ fn check_options(options: &str) -> ExitResult {
     mount_options(&others).map(drop)
 }
 
-/// A mount keeps its program and its options through upgrades and restarts of the node.
+/// Describes how the mount at `path` differs from a new one. `processes` are those that serve this path. A mount keeps
+/// its program and its options through upgrades and restarts of the node.
 fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&Wanted>) -> Option<String> {
-    // After a lazy unmount, a former process may still run. So one process that fits is enough.
-    let differences: Option<Vec<_>> = processes.iter().map(|process| difference_of(process, path, wanted)).collect();
-    differences?.pop()
+    let mut last_difference = None;
+    for process in processes {
+        match difference_of(process, path, wanted) {
+            // After a lazy unmount, a former process may still run. So one process that fits is enough.
+            None => return None,
+            found => last_difference = found,
+        }
+    }
+    last_difference
 }
 
+/// How one process differs from what is wanted. `None`: it does not differ, or that cannot be determined.
 fn difference_of(process: &Daemon, path: &Path, wanted: Option<&Wanted>) -> Option<String> {
     if process.is_outdated() {
         return Some("is served by another release than the installed one".into());
     }
     let Wanted { file, directory, options, is_of_node, .. } = wanted?;
-    // The nodes and the directory follow this flag.
+
+    // In the arguments of the process, the nodes and the directory come right after this flag.
     let export: Export = process.option("--own-session")?.to_str()?.parse().ok()?;
     if let Some(directory) = directory.as_ref().filter(|directory| **directory != export.path) {
         return Some(format!("shows {}, but {file} asks for {directory}", export.path));
     }
-    // The keys of a client can be the reason, and those of a node cannot.
-    if *is_of_node && table::mounted_at(path)?.has("ro") && !effect(options)?.read_only {
+
+    // A client's mount may be read-only because of its certificate. A node's certificate is never the reason.
+    let is_node_mount_read_only = *is_of_node && table::mounted_at(path)?.has("ro");
+    if is_node_mount_read_only && !effect(options)?.read_only {
         return Some(format!("is read-only, but {file} does not ask for that"));
     }
+
     let running = process.option("-o").unwrap_or_default();
-    (effect(&running.to_string_lossy())? != effect(options)?)
-        .then(|| format!("has the options {running:?}, but {file} asks for {options:?}"))
+    let differs = effect(&running.to_string_lossy())? != effect(options)?;
+    differs.then(|| format!("has the options {running:?}, but {file} asks for {options:?}"))
 }
 
 /// What these options mean for a running mount, without what mount(8) and systemd add by themselves.
@@ -258,6 +296,7 @@ fn effect(options: &str) -> Option<MountOptions> {
     let defaults = mount_options(&[]).ok()?;
     let mut parsed = defaults.clone();
     parsed.take_known(&fuse::split(options)).ok()?;
+    // These options are not compared, so they get their defaults.
     let MountOptions { retry, execute, labels, without_effect, .. } = defaults;
     Some(MountOptions { retry, execute, labels, without_effect, ..parsed })
 }

@@ -3,7 +3,7 @@
 use super::finding::{Check, Finding};
 use crate::client::Survey;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, Overview, Problem, Severity};
+use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Overview, Problem, Severity};
 use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
 use futures_util::future::join_all;
@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The leader's clock gives files their times, and programs such as `make` and `rsync` compare them with those of this
-/// machine.
+/// How far a node's clock may be from this machine's. The leader's clock gives files their times, and programs such as
+/// `make` and `rsync` compare them with the times of this machine.
 const CLOCK_MAX: Duration = Duration::from_millis(500);
-/// A change takes up to three round trips in sequence.
+/// The slowest acceptable round trip. A change takes up to three of them in sequence.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 /// The fastest of so many round trips counts: the others waited for something else.
 const ROUND_TRIPS: usize = 5;
@@ -24,7 +24,9 @@ pub struct Probe {
     address: SocketAddr,
     /// `Err`: why there was no response.
     status: Result<NodeStatus, String>,
+    /// The fastest round trip.
     round_trip: Duration,
+    /// The offset of the node's clock, as measured in that round trip.
     clock: Option<ClockOffset>,
 }
 
@@ -55,38 +57,27 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
     probes.iter().filter_map(|probe| Some((probe, probe.status.as_ref().ok()?)))
 }
 
-/// Whether the named nodes respond. `own_list`: the nodes that a client mounts.
+/// Checks that the named nodes respond, belong to one cluster, and are all of its members. `own_list` has the nodes
+/// that this machine mounts, if it is a client.
 pub fn reached(probes: &[Probe], overview: Option<&Overview>, own_list: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
     if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
         let advice = "run `keelfs setup --invitation - --new-keys`, and paste a new invitation";
         return vec![Check::Keys.bad(why, advice)];
     }
+
     let members: Vec<_> = overview.iter().flat_map(|overview| &overview.nodes).map(|node| &node.report).collect();
     let hosts = members.iter().map(|member| member.host.clone()).collect();
     let mut findings = Vec::from_iter(own_list.and_then(|list| outdated(&list, hosts)));
-    for probe in probes {
-        let Err(why) = &probe.status else { continue };
-        let name = members.iter().find(|member| member.address == probe.address).map(|member| member.host.clone());
-        let advice = if !members.is_empty() && name.is_none() {
-            "no member has this address: correct the list of nodes"
-        } else {
-            "start the node there, or correct its address, or open its port in the firewall"
-        };
-        findings
-            .push(check.bad(format!("no connection to {}: {why}", name.unwrap_or(probe.address.to_string())), advice));
-    }
-    let mut survey = Survey::default();
-    responding(probes)
-        .for_each(|(probe, status)| survey.clusters.entry(status.cluster).or_default().push(probe.address));
-    let mixed = survey.choose().map_or_else(|error| Some(error.to_string()), |chosen| chosen?.1);
-    findings.extend(mixed.map(|mixed| check.bad(mixed, "correct the list of nodes, on all machines")));
-    let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
-    let members: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
+    findings.extend(probes.iter().filter_map(|probe| unreachable(probe, &members)));
+    findings.extend(mixed_clusters(probes));
+
     if findings.is_empty() {
+        let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
         let respond = if reached.len() == 1 { "responds" } else { "respond" };
         findings.push(check.good(format!("{} {respond}", nodes(&reached))));
-        let others: BTreeSet<NodeId> = members.difference(&reached).copied().collect();
+        let others: BTreeSet<NodeId> =
+            members.iter().map(|member| member.id).filter(|member| !reached.contains(member)).collect();
         if !others.is_empty() {
             findings.push(check.skipped(format!("{}: name all nodes with --node", nodes(&others))));
         }
@@ -94,52 +85,85 @@ pub fn reached(probes: &[Probe], overview: Option<&Overview>, own_list: Option<N
     findings
 }
 
-/// A running mount follows the members, but the next one starts from the list.
+/// The finding for a node that has not responded. `members` is empty if the members are unknown.
+fn unreachable(probe: &Probe, members: &[&NodeReport]) -> Option<Finding> {
+    let Err(why) = &probe.status else { return None };
+    let member = members.iter().find(|member| member.address == probe.address);
+    let advice = if !members.is_empty() && member.is_none() {
+        "no member has this address: correct the list of nodes"
+    } else {
+        "start the node there, or correct its address, or open its port in the firewall"
+    };
+    let name = member.map_or(probe.address.to_string(), |member| member.host.clone());
+    Some(Check::Nodes.bad(format!("no connection to {name}: {why}"), advice))
+}
+
+/// The finding if the nodes that respond belong to several clusters.
+fn mixed_clusters(probes: &[Probe]) -> Option<Finding> {
+    let mut survey = Survey::default();
+    for (probe, status) in responding(probes) {
+        survey.clusters.entry(status.cluster).or_default().push(probe.address);
+    }
+    let found = match survey.choose() {
+        Err(error) => error.to_string(),
+        Ok(Some((_, Some(warning)))) => warning,
+        Ok(_) => return None,
+    };
+    Some(Check::Nodes.bad(found, "correct the list of nodes, on all machines"))
+}
+
+/// The finding if a client's list of nodes differs from the members. A running mount follows the changes of the
+/// members, but the next mount starts from the list.
 fn outdated(list: &NodeList, members: BTreeSet<String>) -> Option<Finding> {
     let listed: BTreeSet<_> = list.0.iter().map(ToString::to_string).collect();
-    (!members.is_empty() && listed != members).then(|| {
-        let members = Vec::from_iter(members).join(",");
-        Check::Nodes.bad(format!("this client knows {list}, but the members are {members}"), "run `keelfs setup`")
-    })
+    if members.is_empty() || listed == members {
+        return None;
+    }
+    let members = Vec::from_iter(members).join(",");
+    Some(Check::Nodes.bad(format!("this client knows {list}, but the members are {members}"), "run `keelfs setup`"))
 }
 
 /// What needs attention according to `keelfs status`, unless a probe has found the same.
 pub fn problems(overview: &Overview, probes: &[Probe]) -> Vec<Finding> {
-    let finding = |problem: &Problem| {
-        let report = problem.node.and_then(|node| overview.report(node));
-        let probe = probes.iter().find(|probe| report.is_some_and(|report| report.address == probe.address));
-        let check = match problem.name {
-            "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
-            "wrong-clock" if probe.is_some() || report.is_none() => return None,
-            "wrong-clock" => Check::Clock,
-            "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
-            "data-missing" | "node-crashes" => Check::Nodes,
-            "disk-full" | "disk-fills-up" | "cluster-full" | "disk-unusable" => Check::DiskSpace,
-            "keys-differ" | "keys-refused" | "keys-expire" => Check::Keys,
-            "programs-stranded" => Check::Mounts,
-            "schedule-fails" => Check::Snapshots,
-            _ => Check::Cluster,
-        };
-        let label = report.map(|report| report.label() + ": ").unwrap_or_default();
-        Some(check.bad(label + &problem.what, &problem.advice))
-    };
-    overview.problems.iter().filter(|problem| problem.severity != Severity::Notice).filter_map(finding).collect()
+    let serious = overview.problems.iter().filter(|problem| problem.severity != Severity::Notice);
+    serious.filter_map(|problem| finding_for(problem, overview, probes)).collect()
 }
 
+/// Assigns a problem of `keelfs status` to a check. `None`: the probes cover that problem.
+fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Option<Finding> {
+    let report = problem.node.and_then(|node| overview.report(node));
+    let probe = probes.iter().find(|probe| report.is_some_and(|report| report.address == probe.address));
+    let check = match problem.name {
+        "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
+        "wrong-clock" if probe.is_some() || report.is_none() => return None,
+        "wrong-clock" => Check::Clock,
+        "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
+        "data-missing" | "node-crashes" => Check::Nodes,
+        "disk-full" | "disk-fills-up" | "cluster-full" | "disk-unusable" => Check::DiskSpace,
+        "keys-differ" | "keys-refused" | "keys-expire" => Check::Keys,
+        "programs-stranded" => Check::Mounts,
+        "schedule-fails" => Check::Snapshots,
+        _ => Check::Cluster,
+    };
+    let label = report.map(|report| report.label() + ": ").unwrap_or_default();
+    Some(check.bad(label + &problem.what, &problem.advice))
+}
+
+/// Compares the clock of each node with that of this machine.
 pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     let check = Check::Clock;
     let clocks: Vec<_> = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.clock?))).collect();
-    let off = clocks.iter().filter(|(_, clock)| clock.exceeds(CLOCK_MAX)).map(|(node, clock)| {
-        check.bad(format!("the clock of node {node} is {clock} that of this machine"), CLOCK_ADVICE)
-    });
-    let found: Vec<Finding> = off.collect();
-    match (found.is_empty(), clocks.is_empty()) {
-        (false, _) => found,
-        (true, true) => {
-            vec![check.skipped("no node reported its time: they do not respond, or run an earlier release")]
-        }
-        (true, false) => vec![check.good(format!("the nodes differ by less than {CLOCK_MAX:?} from this machine"))],
+    if clocks.is_empty() {
+        return vec![check.skipped("no node reported its time: they do not respond, or run an earlier release")];
     }
+    let mut findings = Vec::new();
+    for (node, clock) in clocks.iter().filter(|(_, clock)| clock.exceeds(CLOCK_MAX)) {
+        findings.push(check.bad(format!("the clock of node {node} is {clock} that of this machine"), CLOCK_ADVICE));
+    }
+    if findings.is_empty() {
+        findings.push(check.good(format!("the nodes differ by less than {CLOCK_MAX:?} from this machine")));
+    }
+    findings
 }
 
 pub fn round_trips(probes: &[Probe]) -> Option<Finding> {

@@ -17,7 +17,7 @@ const CHECK: Check = Check::Service;
 const RESTART: &str =
     "run `systemctl restart keelfs`, unless `keelfs status` shows that another node is down, full or behind";
 
-/// `None`: this machine is not meant to run a node.
+/// Checks that this machine's node runs. `None`: this machine is not meant to run a node.
 pub fn check(local: &Local) -> Option<Finding> {
     if local.needs_root() {
         return Some(CHECK.bad("this user cannot check the node and its certificate", "run `sudo keelfs doctor`"));
@@ -36,6 +36,7 @@ pub fn check(local: &Local) -> Option<Finding> {
     })
 }
 
+/// The finding for a machine without a data directory, which is expected only on a client.
 fn without_data(settings: &Settings) -> Option<Finding> {
     let keys = settings.tls.as_deref().filter(|keys| keys.exists());
     let Some(keys) = keys else {
@@ -55,22 +56,14 @@ fn without_data(settings: &Settings) -> Option<Finding> {
     Some(CHECK.bad(found, advice))
 }
 
+/// Checks the node that systemd should run, with the data directory `data`.
 fn of_unit(data: &Path) -> ExitResult<Finding> {
     let at_boot = manager::node_property("UnitFileState")?;
     let enable = manager::enabling_command("keelfs", &at_boot);
     if at_boot.starts_with("masked") {
         return Ok(CHECK.bad("the service is masked", format!("run `{enable}`")));
     }
-    let Some(pid) = manager::node_process()? else {
-        if let Some(Daemon { pid, .. }) = Daemon::all(&Service::AnyNode).into_iter().find(|node| has_open(node, data)) {
-            let advice = format!("run `kill {pid} && tail --pid {pid} -f /dev/null && {enable}`");
-            return Ok(CHECK.bad(format!("the node runs outside its service, as process {pid}"), advice));
-        }
-        let exit = manager::node_property("ExecMainStatus")?;
-        let advice =
-            if exit.parse() == Ok(Exit::Damaged as i32) { remedy::of_package(data) } else { format!("run `{enable}`") };
-        return Ok(CHECK.bad("the node does not run; `journalctl -u keelfs` gives the reason", advice));
-    };
+    let Some(pid) = manager::node_process()? else { return of_stopped_unit(data, &enable) };
     Ok(if manager::node_property("ActiveState")? == "activating" {
         CHECK.bad(format!("the node is not ready: {}", manager::node_property("StatusText")?), "see `keelfs status`")
     } else if at_boot != "enabled" {
@@ -84,15 +77,30 @@ fn of_unit(data: &Path) -> ExitResult<Finding> {
     })
 }
 
-/// A machine may also run the nodes of another cluster.
+/// The finding for a service that has no process. `enable` is the command that starts the service.
+fn of_stopped_unit(data: &Path, enable: &str) -> ExitResult<Finding> {
+    if let Some(Daemon { pid, .. }) = Daemon::all(&Service::AnyNode).into_iter().find(|node| has_open(node, data)) {
+        let advice = format!("run `kill {pid} && tail --pid {pid} -f /dev/null && {enable}`");
+        return Ok(CHECK.bad(format!("the node runs outside its service, as process {pid}"), advice));
+    }
+    let exit = manager::node_property("ExecMainStatus")?;
+    let is_damaged = exit.parse() == Ok(Exit::Damaged as i32);
+    let advice = if is_damaged { remedy::of_package(data) } else { format!("run `{enable}`") };
+    Ok(CHECK.bad("the node does not run; `journalctl -u keelfs` gives the reason", advice))
+}
+
+/// Whether a node's process has a file in `data` open. A machine may also run the nodes of another cluster.
 fn has_open(node: &Daemon, data: &Path) -> bool {
     let Ok(data) = data.canonicalize() else { return false };
     workloads::files_of(node.pid).iter().any(|file| file.link.read_link().is_ok_and(|path| path.starts_with(&data)))
 }
 
+/// Whether the settings were changed after the node's start, which systemd gives in microseconds of the monotonic
+/// clock.
 fn are_settings_newer(started_microseconds: &str) -> bool {
     let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
     let started = started_microseconds.parse().map_or(now, Duration::from_micros);
+    let node_age = now.saturating_sub(started);
     let changed = std::fs::metadata(SETTINGS).and_then(|file| file.modified());
-    changed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < now.saturating_sub(started)))
+    changed.is_ok_and(|time| time.elapsed().is_ok_and(|settings_age| settings_age < node_age))
 }

@@ -1,5 +1,9 @@
 //! Finds the containers, services and other processes that still use a dead or replaced mount, a deleted volume, or the
 //! local directory under a mount.
+//!
+//! A container keeps the mount that it got at its start. For example, the process of a mount is killed, and the machine
+//! mounts again. The machine's mount is then healthy, but the container still has the dead one, and fails until it is
+//! restarted. So these checks look at the mounts and open files of each process, in `/proc`.
 
 use super::finding::{Check, Finding};
 use crate::machine::host::engines::Engine;
@@ -10,7 +14,7 @@ use crate::proc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// A finding names so many, and counts the others.
+/// The most users that a finding names. It only counts the others.
 const NAMES_MAX: usize = 20;
 
 pub fn check() -> Vec<Finding> {
@@ -22,9 +26,10 @@ pub fn check() -> Vec<Finding> {
 
 fn on_dead_mounts() -> Option<Finding> {
     let mut search = Search::for_all();
-    let mut by_view = BTreeMap::new();
+    let mut has_dead_volume_by_view = BTreeMap::new();
     let is_user = |pid: &u32| {
-        let has_dead_volume = *by_view.entry(view_of(*pid)).or_insert_with(|| search.has_dead_volume(*pid));
+        let cached = has_dead_volume_by_view.entry(view_of(*pid));
+        let has_dead_volume = *cached.or_insert_with(|| search.has_dead_volume(*pid));
         has_dead_volume || search.has_dead_file(*pid, workloads::files_of(*pid))
     };
     let users = list_of(proc::processes().filter(is_user))?;
@@ -34,7 +39,8 @@ fn on_dead_mounts() -> Option<Finding> {
     ))
 }
 
-/// Processes with the same namespace and root see the same mounts, so one search of that long table serves them all.
+/// The mount namespace and the root directory of a process. Processes that agree in both see the same mounts, so one
+/// search of that long table serves them all.
 fn view_of(pid: u32) -> [Option<PathBuf>; 2] {
     [workloads::namespace_of(pid, "mnt"), std::fs::read_link(format!("/proc/{pid}/root")).ok()]
 }
@@ -65,11 +71,13 @@ fn on_local_directories() -> Option<Finding> {
     ))
 }
 
-/// A volume stays with its inode, even if a restore has given the path to another inode.
+/// Finds the users of deleted volumes. A volume stays with its inode, even if a restore has given the path to another
+/// inode.
 fn on_deleted_volumes() -> Option<Finding> {
     let mounts_of_machine = workloads::mounts_of(std::process::id());
     let mut users = Vec::new();
     'search: for pid in Workload::all().iter().filter_map(Workload::main_process) {
+        // A mount that only repeats one of the machine is no volume.
         for volume in workloads::mounts_of(pid).iter().filter(|mount| !mount.mirrors(&mounts_of_machine)) {
             match probe::health(&volume.link) {
                 Health::Deleted => users.push(pid),
@@ -98,7 +106,7 @@ pub fn container_using(points: &[PathBuf]) -> Option<String> {
     Workload::all().iter().filter_map(Workload::main_process).find(has_volume).and_then(name_of)
 }
 
-/// `None`: there are no such processes.
+/// Names the containers, services or programs of these processes. `None`: there are no such processes.
 fn list_of(processes: impl Iterator<Item = u32>) -> Option<String> {
     let names: BTreeSet<String> = processes.filter_map(name_of).collect();
     if names.is_empty() {
@@ -111,7 +119,7 @@ fn list_of(processes: impl Iterator<Item = u32>) -> Option<String> {
     Some(list)
 }
 
-/// `None`: the process has ended.
+/// The name of a process's container or service, or else of the process. `None`: the process has ended.
 fn name_of(pid: u32) -> Option<String> {
     match Workload::of_process(pid) {
         Some(workload) => Some(workload.to_string()),

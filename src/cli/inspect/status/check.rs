@@ -1,4 +1,8 @@
 //! `keelfs status --check` and `--wait`: the verdict for monitoring systems, cron and scripts.
+//!
+//! Both reduce the state of the cluster to a [`Verdict`]. `--check` prints one verdict, or with `--news` only a verdict
+//! that differs from the last message. `--wait` repeats the check until all nodes are ready. A cluster that does not
+//! answer is a verdict too, and no error: monitoring needs a result most when everything hangs.
 
 use super::message::{self, Item};
 use super::news::Memory;
@@ -18,22 +22,24 @@ use tokio::time::{sleep, timeout};
 
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The result of one check of the cluster.
 #[derive(Serialize)]
 struct Verdict {
     state: State,
     summary: String,
     problems: Vec<Problem>,
-    /// The problems, for people.
+    /// The text of each problem, in the order of `problems`.
     #[serde(skip)]
     items: Vec<Item>,
+    /// What `--wait` waits for: all nodes are known to be ready, and have their mounts.
     #[serde(skip)]
     are_all_ready: bool,
 }
 
 impl Verdict {
-    /// Leaves a tenth of the timeout to the caller.
+    /// Checks the cluster, within nine tenths of the timeout. The last tenth is left to the caller.
     async fn of(args: &RemoteArgs) -> ExitResult<Verdict> {
-        // The requests end earlier still, because their errors say more.
+        // The requests end earlier still, because their errors say more than a timeout here.
         let shortened = RemoteArgs { timeout: args.timeout / 10 * 8, ..args.clone() };
         let look = async {
             // This looks up names and reads files, and both can hang.
@@ -42,10 +48,12 @@ impl Verdict {
         };
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
         let (overview, _) = timeout(args.timeout / 10 * 9, look).await.unwrap_or(Err(late))?;
+
         let is_ready = |Member { unready, report, .. }: &Member| !unready && report.mount_failure.is_none();
-        let is_known = overview.problems.iter().all(|problem| problem.name != "no-metrics");
+        let has_all_metrics = overview.problems.iter().all(|problem| problem.name != "no-metrics");
+        let is_available = overview.state != State::Unavailable;
         Ok(Verdict {
-            are_all_ready: is_known && overview.state != State::Unavailable && overview.nodes.iter().all(is_ready),
+            are_all_ready: has_all_metrics && is_available && overview.nodes.iter().all(is_ready),
             items: overview.problems.iter().map(|problem| item(&overview, problem)).collect(),
             state: overview.state,
             summary: overview.summary,
@@ -68,7 +76,7 @@ impl Verdict {
         output.show(self, || message::complete(self.state, &self.summary, &Vec::from_iter(&self.items)))
     }
 
-    /// `order`: the positions of the problems, the newest first.
+    /// Prints the short form for `--news`. `order` has the positions of the problems, the newest first.
     fn print_news(&self, order: &[usize], output: Output) -> ExitResult {
         let items: Vec<&Item> = order.iter().map(|position| &self.items[*position]).collect();
         output.show(self, || message::short(self.state, &self.summary, &items))
@@ -83,7 +91,8 @@ fn item(overview: &Overview, problem: &Problem) -> Item {
     Item { what, advice: problem.advice.clone() }
 }
 
-/// Exits as monitoring plugins do: with 1 for a warning, and with 2 for anything worse.
+/// `--check`. Exits as monitoring plugins do: with 1 ([`Exit::Failed`]) for a warning, and with 2 ([`Exit::Usage`]) for
+/// anything worse. The errors have no message if the verdict is printed.
 pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     match report(args, output).await {
         Ok(State::Healthy) => Ok(()),
@@ -93,7 +102,8 @@ pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Returns the state that was printed last, by this check or an earlier one.
+/// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state that was printed last,
+/// by this check or an earlier one.
 async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<State> {
     let begun = Instant::now();
     let verdict = Verdict::of(&remote).await.unwrap_or_else(Verdict::without_answer);
@@ -101,27 +111,34 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
         verdict.print(output)?;
         return Ok(verdict.state);
     };
+
+    // If the file cannot be read or written, the verdict is printed in any case, so that the error does not hide it.
     let deadline = begun + remote.timeout;
-    let loaded = use_file(&file, deadline, Memory::load);
-    let order = loaded.as_ref().unwrap_or(&Memory::default()).newest_first(&verdict.problems);
-    // Without its file, each check is news, so that the error does not hide the verdict.
-    let mut memory = match loaded {
+    let mut memory = match use_file(&file, deadline, Memory::load) {
         Ok(memory) => memory,
-        Err(why) => return verdict.print_news(&order, output).and(Err(why)),
+        Err(why) => {
+            let order = Memory::default().newest_first(&verdict.problems);
+            verdict.print_news(&order, output)?;
+            return Err(why);
+        }
     };
+    let order = memory.newest_first(&verdict.problems);
     let has_news = memory.observe(verdict.state, &verdict.problems, after);
     if has_news {
         verdict.print_news(&order, output)?;
     }
+
     let state = memory.state;
     let saved = use_file(&file, deadline, move |file| memory.save(file));
     if saved.is_err() && !has_news {
         verdict.print_news(&order, output)?;
     }
-    saved.map(|()| state)
+    saved?;
+    Ok(state)
 }
 
-/// The file of `--news` may be on a disk or a mount that hangs.
+/// Runs `work` on the file of `--news` until the deadline at most, because the file may be on a disk or a mount that
+/// hangs.
 fn use_file<T: Send + 'static>(
     file: &Path,
     deadline: Instant,
@@ -132,10 +149,12 @@ fn use_file<T: Send + 'static>(
     within(deadline.saturating_duration_since(Instant::now()), move || work(&file)).unwrap_or(Err(hangs))
 }
 
-/// Other problems, such as a failed backup, are no reason to delay a reboot or an upgrade.
+/// `--wait`: waits until all nodes are ready. Other problems, such as a failed backup, are no reason to delay a reboot
+/// or an upgrade.
 pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitResult {
     let begun = Instant::now();
-    // One look could fall between the two notices of a machine that shuts down.
+    // Two checks in a row must succeed. A machine that shuts down announces that in two steps, and a single check could
+    // fall between them.
     let mut were_all_ready = false;
     let mut has_told_why = false;
     loop {

@@ -12,16 +12,17 @@
 use crate::monitor::health::State;
 use crate::text::printable;
 
-/// ntfy turns a message of more than 4,096 bytes into an attachment. A recipe may add an error message.
+/// The longest message of `--news`. The push service ntfy turns a message of more than 4,096 bytes into an attachment,
+/// and the script that sends the message may add an error to it.
 pub const NEWS_BYTES_MAX: usize = 3500;
-/// What is wrong and the summary are cut to this length, because they may list names. Advice is never cut, because half
-/// a command may mean something else.
+/// In such a message, the summary and the description of each problem are cut to this length, because they may list
+/// names. Advice is never cut, because half a command may mean something else: very long advice is replaced.
 const PART_BYTES_MAX: usize = 700;
 const SEE_STATUS: &str = "see `keelfs status`";
 
-/// A problem, for people.
+/// The text of a problem.
 pub struct Item {
-    /// With the name of its node.
+    /// What is wrong, with the name of the problem's node.
     pub what: String,
     pub advice: String,
 }
@@ -38,14 +39,15 @@ impl Item {
     }
 }
 
+/// The message with all items in full.
 pub fn complete(state: State, summary: &str, items: &[&Item]) -> String {
     let lines = items.iter().map(|item| item.line()).collect();
     compose(state, escaped(summary), lines)
 }
 
-/// At most [`NEWS_BYTES_MAX`] bytes, with as many of the first items as fit.
+/// The message in at most [`NEWS_BYTES_MAX`] bytes, with as many of the first items as fit.
 pub fn short(state: State, summary: &str, items: &[&Item]) -> String {
-    // The verdict, and the line that counts the other items.
+    // Space for the verdict, and for the line that counts the other items.
     const FRAME_BYTES: usize = 100;
     let summary = cut(escaped(summary));
     let mut bytes = FRAME_BYTES + summary.len();

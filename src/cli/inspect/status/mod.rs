@@ -1,4 +1,8 @@
-//! `keelfs status`, and how a table of nodes looks.
+//! `keelfs status`: a table of the nodes, followed by the problems of the cluster. `keelfs cluster` prints the same
+//! table.
+//!
+//! The plain subcommand fails only if there is no majority. [`check`] has `--check` and `--wait`, [`message`] has their
+//! text, and [`news`] decides when `--check --news` prints.
 
 mod check;
 mod message;
@@ -36,14 +40,15 @@ pub fn table(reports: &[NodeReport]) -> String {
         "SCRUBBED",
         "FREE",
     ];
-    // During an upgrade, one wants to know which nodes are done.
+    // The versions are shown only if they differ: during an upgrade, the user wants to know which nodes are done.
     let versions: BTreeSet<_> = reports.iter().filter_map(|report| report.version.as_ref()).collect();
-    columns(heads, reports.iter().map(|report| row(report, versions.len() > 1)).collect())
+    let with_version = versions.len() > 1;
+    columns(heads, reports.iter().map(|report| row(report, with_version)).collect())
 }
 
 fn row(report: &NodeReport, with_version: bool) -> [String; 15] {
     fn or_dash(value: Option<impl ToString>) -> String {
-        value.map_or("-".into(), |v| v.to_string())
+        value.map_or("-".into(), |value| value.to_string())
     }
     let scrubbed = report.scrub_ended_seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
     let hash = report.state_hash.as_ref().map(|hash| hash.chars().take(12).collect::<String>());
@@ -85,15 +90,17 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     let (overview, has_majority) = overview_with_mounts(&remote).await?;
     let reports: Vec<NodeReport> = overview.nodes.iter().map(|node| node.report.clone()).collect();
     output.show(&reports, || table(&reports))?;
+
     for problem in &overview.problems {
         match problem.severity {
             // The error below reports that.
             Severity::Critical if !has_majority => {}
             Severity::Critical | Severity::Warning => warn(&overview.describe(problem)),
-            // cron mails whatever a probe writes to standard error.
+            // A notice goes to standard output, because cron mails whatever a health probe writes to standard error.
             Severity::Notice => output.print_text(&overview.describe(problem))?,
         }
     }
+    // A trial cluster has its own command to start nodes again.
     if !reports.iter().all(NodeReport::responds)
         && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster)
         && let Some(advice) = restart_advice(&trial, &reports)
@@ -103,6 +110,7 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     if !has_majority {
         return Err(no_majority(&reports));
     }
+
     show_awaited(&remote, output).await?;
     for (node, progress) in reports.iter().filter_map(|report| Some((report.label(), report.progress()?))) {
         output.print_text(&format!("{node} is {progress}"))?;
@@ -115,12 +123,13 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     output.print_text(&overview.summary)
 }
 
-/// A program that waits for a dead holder gets only an error number.
+/// Prints the delegations for which other clients wait. A program that waits for a dead holder gets only an error
+/// number, so this is where its user learns the reason.
 async fn show_awaited(remote: &Remote, output: Output) -> ExitResult {
     let Ok(tree) = remote.tree().await else { return Ok(()) };
-    for lent in tree.delegations().await.unwrap_or_default() {
-        if let Some(path) = lent.awaited.as_deref().map(for_stdout) {
-            let session = lent.session.0;
+    for delegation in tree.delegations().await.unwrap_or_default() {
+        if let Some(path) = delegation.awaited.as_deref().map(for_stdout) {
+            let session = delegation.session.0;
             output.print_text(&format!(
                 "clients wait for {path}, until session {session} returns it; see `keelfs sessions`"
             ))?;
@@ -130,11 +139,13 @@ async fn show_awaited(remote: &Remote, output: Output) -> ExitResult {
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {
-    // A revoked node still answers its own machine. The others have their majority.
+    // A node with a revoked certificate still answers its own machine. The other nodes have their majority, so the
+    // usual advice would be wrong.
     if let Some(why) = reports.iter().filter_map(|report| report.error.as_ref()).find(|why| is_revocation(why)) {
         return ExitError::new(Exit::Unavailable, format!("no majority accepts this machine: {why}"));
     }
-    let (up, all) = (reports.iter().filter(|report| report.responds()).count(), reports.len());
+    let up = reports.iter().filter(|report| report.responds()).count();
+    let all = reports.len();
     ExitError::new(
         Exit::Unavailable,
         format!(

@@ -1,8 +1,8 @@
-//! `--news`: decides when the owner hears of the cluster again.
+//! `keelfs status --check --news FILE`: decides when cron sends the cluster's owner another message.
 //!
-//! A check has *news* if the problems have differed from the last message for several checks. So a reboot causes no
-//! message, a dead node causes one, and the node's return causes another. Checks are counted instead of minutes, because
-//! a wrong clock must not silence them.
+//! cron runs a check each minute, and mails what it prints. A check has *news* if the problems have differed from the
+//! last message for several checks. So a reboot causes no message, a dead node causes one, and the node's return causes
+//! another. Checks are counted instead of minutes, because a wrong clock must not silence them.
 
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::monitor::health::{Problem, Severity, State};
@@ -16,18 +16,22 @@ use std::path::Path;
 const REMINDER_CHECKS: u32 = 24 * 60;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Stored as JSON. A new field needs a default.
+/// What the file of `--news` remembers of the earlier checks. It is stored as JSON, so a new field needs a default.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Memory {
-    /// The verdict and the problems of the last message.
+    /// The verdict of the last message.
     pub state: State,
+    /// The problems of the last message, each by its [key](keys).
     told: BTreeSet<String>,
     /// For how many checks each problem has been new, or gone.
     differences: BTreeMap<String, u32>,
+    /// The number of checks since the last message.
     silent_checks: u32,
 }
 
 impl Memory {
+    /// A missing or empty file means no earlier checks. Any file with other content is refused, so that it is not
+    /// overwritten.
     pub fn load(file: &Path) -> ExitResult<Memory> {
         let Ok(found) = fs::metadata(file) else { return Ok(Memory::default()) };
         let foreign = ExitError::usage(format!("{} is not a file of --news: name a new file", file.display()));
@@ -48,31 +52,24 @@ impl Memory {
     pub fn newest_first(&self, problems: &[Problem]) -> Vec<usize> {
         let keys = keys(problems);
         let mut positions: Vec<usize> = (0..problems.len()).collect();
-        positions.sort_by_key(|position| match &keys[*position] {
-            Some(key) if !self.told.contains(key) => {
-                (0, problems[*position].severity, Reverse(self.differences.get(key).copied()))
-            }
-            _ => (1, problems[*position].severity, Reverse(None)),
+        positions.sort_by_key(|position| {
+            let new_key = keys[*position].as_ref().filter(|key| !self.told.contains(*key));
+            let is_old = new_key.is_none();
+            let checks = new_key.and_then(|key| self.differences.get(key).copied());
+            (is_old, problems[*position].severity, Reverse(checks))
         });
         positions
     }
 
-    /// Count one check. Returns whether its result must be told.
+    /// Count one check. Returns whether its result must be told: a problem has been new or gone for `checks_min`
+    /// checks, or a reminder is due.
     pub fn observe(&mut self, state: State, problems: &[Problem], checks_min: u32) -> bool {
         let present: BTreeSet<String> = keys(problems).into_iter().flatten().collect();
-        // A problem that comes and goes, as in a crash loop, must be told once. So a check without the problem takes
-        // back only one count, but a check with a problem that was told takes back all. A node that only changes from
-        // one new problem to another has not recovered.
-        let troubled: BTreeSet<_> = present.difference(&self.told).map(|key| node_of(key)).collect();
-        self.differences.retain(|key, checks| {
-            if !troubled.contains(&node_of(key)) && !self.told.contains(key) {
-                *checks = checks.saturating_sub(1);
-            }
-            *checks > 0 && !(present.contains(key) && self.told.contains(key))
-        });
+        self.take_back_counts(&present);
         for key in present.symmetric_difference(&self.told) {
             *self.differences.entry(key.clone()).or_default() += 1;
         }
+
         self.silent_checks = self.silent_checks.saturating_add(1);
         let is_reminder = !self.told.is_disjoint(&present) && self.silent_checks >= REMINDER_CHECKS;
         let has_news = is_reminder || self.differences.values().any(|checks| *checks >= checks_min);
@@ -81,9 +78,31 @@ impl Memory {
         }
         has_news
     }
+
+    /// Lowers the counts of the differences that this check does not confirm. `present` has the keys of its problems.
+    ///
+    /// A problem that comes and goes, as in a crash loop, must be told once. So a check without a new problem takes
+    /// back only one of its counts, but a check with a problem that was told takes back all counts of that problem's
+    /// absence.
+    fn take_back_counts(&mut self, present: &BTreeSet<String>) {
+        let nodes_with_new_problem: BTreeSet<_> = present.difference(&self.told).map(|key| node_of(key)).collect();
+        for (key, checks) in &mut self.differences {
+            if self.told.contains(key) {
+                if present.contains(key) {
+                    *checks = 0;
+                }
+            } else if !nodes_with_new_problem.contains(&node_of(key)) {
+                // A node that only changes from one new problem to another has not recovered, and keeps its counts.
+                *checks = checks.saturating_sub(1);
+            }
+        }
+        self.differences.retain(|_, checks| *checks > 0);
+    }
 }
 
-/// `NAME NODE NUMBER` of each problem; `None` for a notice. The texts would not do, because their figures change.
+/// The key by which each problem is recognized in the next check; `None` for a notice. A key is `NAME NODE NUMBER`,
+/// where the number tells apart problems with the same name and node. The texts would not do, because their figures
+/// change.
 fn keys(problems: &[Problem]) -> Vec<Option<String>> {
     let mut counts = BTreeMap::new();
     let mut keys = Vec::new();

@@ -1,6 +1,8 @@
 //! `keelfs top`: the state of all nodes and mounts, live. It shows the same as the status page.
 //!
-//! Without a terminal it prints one report, for a mail or a ticket; with `--json`, one line for each look.
+//! A task samples the cluster at each interval, and sends an [`Overview`], or `None` if no node responds. On a
+//! terminal, each sample redraws the screen. Without a terminal, one report is printed, as for a mail. With `--json`,
+//! each sample is one line.
 
 mod screen;
 
@@ -21,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
 
-/// A single report compares two looks that are so far apart.
+/// A single report compares two samples that are so far apart.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A shorter interval would show the work of `top` itself.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -31,23 +33,29 @@ pub async fn top(args: TopArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     remote.check_access().await?;
     let watch = Watch::new(remote.client().clone()).with_paths(args.paths);
-    let live = stdout().is_terminal();
-    let interval = if live || output.json { args.interval.max(INTERVAL_MIN) } else { SINGLE_INTERVAL };
-    let overviews = look_again(watch, interval);
-    match (output.json, live) {
-        (true, _) => print_json(overviews).await,
-        (false, true) => show(overviews).await,
-        (false, false) => print_once(overviews).await,
+    let is_terminal = stdout().is_terminal();
+    let interval = if is_terminal || output.json { args.interval.max(INTERVAL_MIN) } else { SINGLE_INTERVAL };
+    let overviews = start_sampling(watch, interval);
+    if output.json {
+        print_json(overviews).await
+    } else if is_terminal {
+        show(overviews).await
+    } else {
+        print_once(overviews).await
     }
 }
 
-/// A look may take seconds when nodes hang. The terminal must respond meanwhile, so this is a task of its own.
-fn look_again(mut watch: Watch, interval: Duration) -> Receiver<Option<Overview>> {
+/// Starts the task that takes the samples. A sample may take seconds when nodes hang, and the terminal must respond
+/// meanwhile.
+fn start_sampling(mut watch: Watch, interval: Duration) -> Receiver<Option<Overview>> {
     let (sender, receiver) = channel(1);
     tokio::spawn(async move {
         loop {
+            // The interval includes the time of the sample.
             let pause = sleep(interval);
-            if sender.send(watch.sample().await).await.is_err() {
+            let overview = watch.sample().await;
+            let sent = sender.send(overview).await;
+            if sent.is_err() {
                 return;
             }
             pause.await;
@@ -60,7 +68,8 @@ async fn print_json(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     while let Some(overview) = overviews.recv().await {
         let mut line = serde_json::to_vec(&overview).context(|| "cannot write the result as JSON".into())?;
         line.push(b'\n');
-        if !raw(&line)? {
+        let has_reader = raw(&line)?;
+        if !has_reader {
             break;
         }
     }
@@ -68,6 +77,7 @@ async fn print_json(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
 }
 
 async fn print_once(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
+    // Skip the first sample: rates need two.
     overviews.recv().await;
     let overview = overviews.recv().await.flatten();
     let overview = overview.ok_or_else(|| ExitError::new(Exit::Unavailable, "no node responds"))?;
@@ -102,7 +112,7 @@ fn report(overview: &Overview) -> Vec<ScreenLine> {
     };
     let mut lines = vec![
         ScreenLine { text: overview.summary.clone(), colour },
-        ScreenLine::plain(work(overview)),
+        ScreenLine::plain(totals(overview)),
         ScreenLine::plain(""),
     ];
     let tables = match &overview.paths {
@@ -119,31 +129,37 @@ fn report(overview: &Overview) -> Vec<ScreenLine> {
     lines
 }
 
-/// How much the nodes do, and what they store.
-fn work(Overview { rates, storage, .. }: &Overview) -> String {
-    let rate = |what, rate: Rate| {
-        let time = rate.milliseconds.map(|time| format!(", {time:.1} ms each"));
-        format!("{:.0} {what}/s{}, {}/s", rate.per_second, time.unwrap_or_default(), size(rate.bytes_per_second as u64))
-    };
-    let rates = rates.map(|rates| [rate("changes", rates.changes), rate("reads", rates.reads)]);
+/// One line about the whole cluster: how much the nodes do, and what they store.
+fn totals(Overview { rates, storage, .. }: &Overview) -> String {
+    let rates = rates.map(|rates| [rate_text("changes", rates.changes), rate_text("reads", rates.reads)]);
     let stored = storage.files.zip(storage.file_bytes).map(|(files, bytes)| format!("{files} files, {}", size(bytes)));
     rates.into_iter().flatten().chain(stored).collect::<Vec<_>>().join("; ")
 }
 
+fn rate_text(what: &str, rate: Rate) -> String {
+    let time = rate.milliseconds.map(|time| format!(", {time:.1} ms each"));
+    format!("{:.0} {what}/s{}, {}/s", rate.per_second, time.unwrap_or_default(), size(rate.bytes_per_second as u64))
+}
+
 fn table_of_clients(clients: &[ClientReport]) -> String {
-    let row = |ClientReport { machine, purpose, release, options, rates, .. }: &ClientReport| {
-        let [changes, bytes] = rate_cells(*rates);
-        [machine.clone(), purpose.clone(), or_dash(release.clone()), or_dash(options.clone()), changes, bytes]
-    };
-    columns(["MACHINE", "CLIENT", "RELEASE", "OPTIONS", "CHANGES/S", "WRITTEN/S"], clients.iter().map(row).collect())
+    columns(
+        ["MACHINE", "CLIENT", "RELEASE", "OPTIONS", "CHANGES/S", "WRITTEN/S"],
+        clients.iter().map(client_row).collect(),
+    )
+}
+
+fn client_row(ClientReport { machine, purpose, release, options, rates, .. }: &ClientReport) -> [String; 6] {
+    let [changes, bytes] = rate_cells(*rates);
+    [machine.clone(), purpose.clone(), or_dash(release.clone()), or_dash(options.clone()), changes, bytes]
 }
 
 fn table_of_paths(paths: &[PathReport]) -> String {
-    let row = |PathReport { path, machine, purpose, rates }: &PathReport| {
-        let [changes, bytes] = rate_cells(*rates);
-        [changes, bytes, machine.clone(), purpose.clone(), path.clone().unwrap_or("(files without a name)".into())]
-    };
-    columns(["CHANGES/S", "WRITTEN/S", "MACHINE", "CLIENT", "PATH"], paths.iter().map(row).collect())
+    columns(["CHANGES/S", "WRITTEN/S", "MACHINE", "CLIENT", "PATH"], paths.iter().map(path_row).collect())
+}
+
+fn path_row(PathReport { path, machine, purpose, rates }: &PathReport) -> [String; 5] {
+    let [changes, bytes] = rate_cells(*rates);
+    [changes, bytes, machine.clone(), purpose.clone(), path.clone().unwrap_or("(files without a name)".into())]
 }
 
 fn table(Overview { nodes, .. }: &Overview) -> String {

@@ -9,9 +9,15 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tc
 use std::io::{Read, stdin, stdout};
 use tokio::sync::mpsc::{Receiver, channel};
 
+/// Switches to the alternate screen, and hides the cursor.
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
+/// Undoes [`OPEN`].
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
-/// In the first row, at the right.
+/// Moves the cursor to the top left corner.
+const HOME: &str = "\x1b[H";
+const CLEAR_REST_OF_ROW: &str = "\x1b[K";
+const CLEAR_REST_OF_SCREEN: &str = "\x1b[J";
+/// Shown in the first row, at the right.
 const HELP: &str = "q: quit";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +41,11 @@ impl ScreenLine {
     }
 }
 
+/// The terminal, set up to be drawn on and to deliver single keys.
 pub struct Screen {
-    /// `None`: standard input is no terminal, so there are no keys.
+    /// The terminal's settings, to be restored. `None`: standard input is no terminal, so there are no keys.
     before: Option<Termios>,
+    /// The keys that the user presses.
     keys: Receiver<u8>,
     is_coloured: bool,
 }
@@ -52,9 +60,9 @@ impl Screen {
             single_keys.special_codes[SpecialCodeIndex::VSUSP] = 0;
             tcsetattr(stdin(), OptionalActions::Now, &single_keys).context(|| "cannot set up the terminal".into())?;
         }
-        let keys = if before.is_some() { read_keys() } else { channel(1).1 };
-        let screen =
-            Screen { before, keys, is_coloured: std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty()) };
+        let keys = if before.is_some() { read_keys() } else { no_keys() };
+        let is_coloured = std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
+        let screen = Screen { before, keys, is_coloured };
         raw(OPEN.as_bytes())?;
         Ok(screen)
     }
@@ -87,12 +95,19 @@ impl Drop for Screen {
     }
 }
 
-/// The thread ends with the process.
+/// A channel that is closed from the start.
+fn no_keys() -> Receiver<u8> {
+    let (_, receiver) = channel(1);
+    receiver
+}
+
+/// Starts a thread that reads the keys from standard input. The thread ends with the process.
 fn read_keys() -> Receiver<u8> {
     let (sender, receiver) = channel(1);
     std::thread::spawn(move || {
         for key in stdin().lock().bytes().map_while(Result::ok) {
-            if sender.blocking_send(key).is_err() {
+            let sent = sender.blocking_send(key);
+            if sent.is_err() {
                 return;
             }
         }
@@ -100,9 +115,10 @@ fn read_keys() -> Receiver<u8> {
     receiver
 }
 
+/// The text and the escape sequences that redraw a screen of this size.
 fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -> String {
     let wrapped = lines.iter().flat_map(|line| wrap(&line.text, columns).into_iter().map(|text| (text, line.colour)));
-    let mut frame = String::from("\x1b[H");
+    let mut frame = String::from(HOME);
     for (row, (text, colour)) in wrapped.take(rows).enumerate() {
         let code = match colour {
             _ if !is_coloured => "",
@@ -113,11 +129,13 @@ fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -
         };
         let end = if code.is_empty() { "" } else { "\x1b[0m" };
         let break_before = if row > 0 { "\r\n" } else { "" };
-        frame += &format!("{break_before}{code}{text}{end}\x1b[K");
+        frame += &format!("{break_before}{code}{text}{end}{CLEAR_REST_OF_ROW}");
     }
-    frame += "\x1b[J";
-    let first = lines.first().map_or(0, |line| line.text.chars().count());
-    if first + HELP.len() + 2 <= columns {
+    frame += CLEAR_REST_OF_SCREEN;
+
+    // If the first row has space, move the cursor to its right end, and show the help.
+    let first_width = lines.first().map_or(0, |line| line.text.chars().count());
+    if first_width + HELP.len() + 2 <= columns {
         frame += &format!("\x1b[1;{}H{HELP}", columns - HELP.len() + 1);
     }
     frame
@@ -125,14 +143,18 @@ fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -
 
 /// Break a line at spaces, or within a word that is longer than the screen is wide. Further rows are indented.
 fn wrap(text: &str, columns: usize) -> Vec<String> {
-    let (mut rows, mut rest): (Vec<String>, Vec<char>) = (Vec::new(), text.chars().collect());
+    let mut rows = Vec::new();
+    let mut rest: Vec<char> = text.chars().collect();
     let indent = if columns > 20 { "  " } else { "" };
     while rest.len() > columns {
-        let space =
-            rest[..=columns].iter().rposition(|character| *character == ' ').filter(|space| *space > indent.len());
-        let next = rest.split_off(space.unwrap_or(columns));
-        rows.push(rest.iter().collect());
-        rest = indent.chars().chain(next.into_iter().skip(usize::from(space.is_some()))).collect();
+        let last_space = rest[..=columns].iter().rposition(|character| *character == ' ');
+        // The space at which a line breaks is dropped. A break within the indent would make no progress.
+        let (row_end, next_start) = match last_space {
+            Some(space) if space > indent.len() => (space, space + 1),
+            _ => (columns, columns),
+        };
+        rows.push(rest[..row_end].iter().collect());
+        rest = indent.chars().chain(rest[next_start..].iter().copied()).collect();
     }
     rows.push(rest.iter().collect());
     rows
