@@ -1,4 +1,7 @@
 //! The addresses and mounts of a cluster's nodes, from the arguments of `keelfs cluster start`.
+//!
+//! Node N listens on the base port plus N. By default, node 1 has port 7701, serves the cs733 protocol on 8701, and is
+//! mounted at `./mnt`.
 
 use crate::cli::args::StartArgs;
 use crate::cli::args::values::MountAt;
@@ -12,25 +15,26 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-const NODES: u64 = 5;
-const BASE_PORT: u16 = 7700;
+const DEFAULT_NODES: u64 = 5;
+const DEFAULT_BASE_PORT: u16 = 7700;
 /// The default distance from a node's port to its port for the cs733 protocol: above it, or below if there is no space
 /// above.
 const CS733_DISTANCE: u16 = 1000;
 /// The highest base port for a cluster of seven nodes.
 const BASE_PORT_MAX: u16 = u16::MAX - 7;
-const MOUNT: &str = "./mnt";
+const DEFAULT_MOUNT: &str = "./mnt";
 
 /// The nodes of a new cluster.
 pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
-    let count = args.nodes.unwrap_or(NODES);
+    let count = args.nodes.unwrap_or(DEFAULT_NODES);
     if count.is_multiple_of(2) {
         warn(&format!("{count} nodes tolerate no more failures than {}: odd numbers are better", count - 1));
     }
     let ids: Vec<NodeId> = (1..=count).collect();
     let mounts = mounts_for(&ids, args)?;
+
     let at = |base: u16, id: NodeId| SocketAddr::from((Ipv4Addr::LOCALHOST, base + id as u16));
-    let base = args.base_port.unwrap_or(BASE_PORT);
+    let base = args.base_port.unwrap_or(DEFAULT_BASE_PORT);
     let cs733_base = args.cs733_base_port.unwrap_or_else(|| cs733_base(base));
     let node = |id: &NodeId| NodeConfig {
         id: *id,
@@ -40,8 +44,10 @@ pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
         mount: mounts.get(id).cloned(),
     };
     let nodes: Vec<_> = ids.iter().map(node).collect();
-    let ports = || nodes.iter().flat_map(|n| [Some(n.address), n.cs733, n.metrics]).flatten();
-    if ports().collect::<BTreeSet<_>>().len() == ports().count() {
+
+    let addresses = || nodes.iter().flat_map(|node| [Some(node.address), node.cs733, node.metrics]).flatten();
+    let are_distinct = addresses().collect::<BTreeSet<_>>().len() == addresses().count();
+    if are_distinct {
         Ok(nodes)
     } else {
         Err(ExitError::usage(
@@ -63,25 +69,27 @@ pub fn cs733_of(node: NodeId, address: SocketAddr) -> SocketAddr {
 
 /// The mount point of each node, from the arguments. By default only the first node has one.
 pub fn mounts_for(ids: &[NodeId], args: &StartArgs) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
-    let first = ids.first().map(|node| MountAt { node: *node, path: MOUNT.into() });
+    let first = ids.first().map(|node| MountAt { node: *node, path: DEFAULT_MOUNT.into() });
     if args.mount.is_empty() && !args.no_mount { mounts_of(ids, first.as_slice()) } else { mounts_of(ids, &args.mount) }
 }
 
-/// The mount points by node, as absolute paths. Fails on unknown nodes and duplicates.
+/// The mount points by node, as absolute paths. Creates their parent directories. Fails on unknown nodes and
+/// duplicates.
 pub fn mounts_of(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
     let mut mounts = BTreeMap::new();
     for MountAt { node, path } in wanted {
         if !ids.contains(node) {
             return Err(ExitError::usage(format!("--mount {node}={}: there is no node {node}", path.display())));
         }
-        if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
+        if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
         }
         let path = points::absolute(path)?;
         if mounts.values().any(|taken| *taken == path) {
             return Err(ExitError::usage(format!("--mount names {} twice", path.display())));
         }
-        if mounts.insert(*node, path).is_some() {
+        let earlier = mounts.insert(*node, path);
+        if earlier.is_some() {
             return Err(ExitError::usage(format!("--mount names node {node} twice: a node has one mount")));
         }
     }

@@ -1,4 +1,11 @@
 //! `keelfs cluster`: a whole cluster on this machine, for first steps, for tests, and to try out failures.
+//!
+//! Such a *trial cluster* lives in one directory, `./cluster` by default, which has `cluster.toml` and the data of each
+//! node. Its nodes and mounts are ordinary processes that run in the background. For example, `keelfs cluster kill
+//! leader` asks the nodes which of them leads, finds that node's process, and sends it SIGKILL.
+//!
+//! Subcommands that start or stop nodes hold the directory's lock, so that two of them do not interfere. `kill` does
+//! not.
 
 mod layout;
 mod recover;
@@ -39,20 +46,20 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
 fn kill(args: KillArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
     let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
+    let SignalName(signal) = args.signal;
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
-        match server(&cluster, node) {
-            Some(server) => {
-                server.signal(args.signal.0)?;
-                if args.signal.0 == Signal::KILL {
-                    // Until then, its port and its data directory are in use.
-                    server.wait_ended(Instant::now() + KILL_TIME);
-                }
-                output.print_text(&kill_line(node, leader, server.pid, args.signal))?;
-                killed.push(json!({ "id": node.id, "pid": server.pid, "signal": args.signal.to_string() }));
-            }
-            None => output.print_text(&format!("node {} is not running", node.id))?,
+        let Some(process) = server(&cluster, node) else {
+            output.print_text(&format!("node {} is not running", node.id))?;
+            continue;
+        };
+        process.signal(signal)?;
+        if signal == Signal::KILL {
+            // Until the process has ended, its port and its data directory are in use.
+            process.wait_ended(Instant::now() + KILL_TIME);
         }
+        output.print_text(&kill_line(node, leader, process.pid, args.signal))?;
+        killed.push(json!({ "id": node.id, "pid": process.pid, "signal": args.signal.to_string() }));
     }
     if output.json { output.show(&killed, String::new) } else { Ok(()) }
 }

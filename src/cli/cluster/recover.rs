@@ -12,29 +12,33 @@ use crate::net::NodeAddress;
 use crate::node::DataDirectory;
 use std::net::SocketAddr;
 
-/// Write the file again.
+/// Write `cluster.toml` again.
 pub fn rebuild(args: &StartArgs) -> ExitResult {
     let dir = args.at.dir.canonicalize().context(|| format!("cannot open {}", args.at.dir.display()))?;
     let ids = ClusterDir::nodes_in(&dir);
     let mut mounts = mounts_for(&ids, args)?;
-    let (mut nodes, mut clusters) = (Vec::new(), Vec::new());
+
+    let mut nodes = Vec::new();
+    let mut cluster_ids = Vec::new();
     for id in ids {
         let data = dir.join(format!("node-{id}"));
         let directory = DataDirectory::open(&data)?;
         let Some(NodeAddress::At(address)) = directory.address().filter(|_| directory.node == id).cloned() else {
             return Err(ExitError::failed(format!("{} is the data of node {}", data.display(), directory.node)));
         };
-        let above = |base: u16| SocketAddr::new(address.ip(), base.saturating_add(id as u16));
-        let cs733 = args.cs733_base_port.map_or_else(|| cs733_of(id, address), above);
-        let metrics = args.metrics_base_port.map(above);
+        let above_base = |base: u16| SocketAddr::new(address.ip(), base.saturating_add(id as u16));
+        let cs733 = args.cs733_base_port.map_or_else(|| cs733_of(id, address), above_base);
+        let metrics = args.metrics_base_port.map(above_base);
         nodes.push(NodeConfig { id, address, cs733: Some(cs733), metrics, mount: mounts.remove(&id) });
-        clusters.push(directory.cluster);
+        cluster_ids.push(directory.cluster);
     }
-    clusters.dedup();
-    let [id] = clusters[..] else {
+    cluster_ids.dedup();
+    let [cluster_id] = cluster_ids[..] else {
         return Err(ExitError::failed(format!("{} holds nodes of several clusters", dir.display())));
     };
-    let mut cluster = ClusterDir { dir, config: ClusterConfig::new(id, nodes, false) };
+
+    let mut cluster = ClusterDir { dir, config: ClusterConfig::new(cluster_id, nodes, false) };
+    // The cluster uses TLS if its directory has certificates.
     cluster.config.tls = cluster.all_keys().exists();
     cluster.save()?;
     warn(&format!(

@@ -1,4 +1,5 @@
-//! `keelfs cluster start`
+//! `keelfs cluster start`: creates a trial cluster if its directory has none, and starts the nodes and mounts that do
+//! not run.
 
 use super::layout::{layout, mounts_of};
 use super::recover;
@@ -14,41 +15,41 @@ use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::mount::options::mount_options;
 use crate::machine::process::runtime::block_on;
-use crate::net::NodeId;
 use crate::node::CS733_WARNING;
 use std::fs;
 use std::net::SocketAddr;
 
 /// `keelfs cluster start`
 pub fn start(args: StartArgs, output: Output) -> ExitResult {
+    // Refuse wrong options before anything is created.
     mount_options(&args.options)?;
     if !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir) {
         check_directory(&args.at.dir)?;
         fs::create_dir_all(&args.at.dir).context(|| format!("cannot create {}", args.at.dir.display()))?;
     }
     let _lock = ClusterDir::lock(&args.at.dir)?;
+
     // Another start may have finished first: check again now that the lock is held.
     if ClusterDir::is_lost(&args.at.dir) {
         recover::rebuild(&args)?;
     }
-    let mut cluster = if ClusterDir::exists(&args.at.dir) {
-        load_existing(&args)?
-    } else {
-        // A failed start leaves nothing behind: remove the directory if it is empty.
-        let created = layout(&args).and_then(|nodes| create(&args.at.dir, nodes, args.tls));
-        created.inspect_err(|_| drop(fs::remove_dir(&args.at.dir)))?
-    };
+    let mut cluster = if ClusterDir::exists(&args.at.dir) { load_existing(&args)? } else { create_new(&args)? };
     if !args.options.is_empty() {
         cluster.config.mount_options = args.options.clone();
         cluster.save()?;
     }
+
     let all: Vec<_> = cluster.nodes().collect();
-    all.iter().filter_map(|node| node.mount.as_deref()).try_for_each(|path| check_mount_point(&cluster, path))?;
+    for path in all.iter().filter_map(|node| node.mount.as_deref()) {
+        check_mount_point(&cluster, path)?;
+    }
     bring_up(&cluster, &all, args.timeout)?;
+    // The root directory of a new tree belongs to root, so another user could not write to the mount.
     if cluster.is_own() && !rustix::process::geteuid().is_root() {
         let remote = cluster.remote(args.timeout)?;
         block_on(take_root_directory(&remote)).map_err(|error| with_running_nodes(&cluster, error))?;
     }
+
     if args.tls {
         warn(CS733_WARNING);
     }
@@ -57,7 +58,17 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
     show_mounts(&cluster, output)
 }
 
-/// A mount that was already running has the options of its own start, which may not be the saved ones.
+fn create_new(args: &StartArgs) -> ExitResult<ClusterDir> {
+    let created = layout(args).and_then(|nodes| create(&args.at.dir, nodes, args.tls));
+    if created.is_err() {
+        // A failed start leaves nothing behind: remove the directory if it is empty.
+        let _ = fs::remove_dir(&args.at.dir);
+    }
+    created
+}
+
+/// Prints each mount with its options. A mount that was already running has the options of its own start, which may not
+/// be the saved ones.
 fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
     let wanted = &cluster.config.mount_options;
     let mounts: Vec<_> = cluster.nodes().filter_map(|node| Some((node.id, node.mount.as_ref()?))).collect();
@@ -83,23 +94,14 @@ fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
 /// Load an existing cluster. Its nodes and ports cannot be changed, its mounts can.
 fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
     let mut cluster = ClusterDir::load(&args.at.dir)?;
-    let has = cluster.config.nodes.len() as u64;
-    if args.nodes.is_some_and(|wanted| wanted != has) {
+    let count = cluster.config.nodes.len() as u64;
+    if args.nodes.is_some_and(|wanted| wanted != count) {
         return Err(ExitError::usage(format!(
-            "{} was created with --nodes {has}: omit --nodes",
+            "{} was created with --nodes {count}: omit --nodes",
             cluster.dir.display()
         )));
     }
-    let differs = |base: Option<u16>, at: Option<SocketAddr>, id: NodeId| {
-        base.zip(at).is_some_and(|(base, at)| u64::from(base) + id != u64::from(at.port()))
-    };
-    let other = |node: &NodeConfig| {
-        differs(args.base_port, Some(node.address), node.id)
-            || differs(args.cs733_base_port, node.cs733, node.id)
-            || args.metrics_base_port.is_some() && node.metrics.is_none()
-            || differs(args.metrics_base_port, node.metrics, node.id)
-    };
-    if let Some(node) = cluster.config.nodes.iter().find(|node| other(node)) {
+    if let Some(node) = cluster.config.nodes.iter().find(|node| asks_for_other_ports(args, node)) {
         let cs733 = node.cs733.map(|at| format!(", with the cs733 protocol at {at}")).unwrap_or_default();
         let metrics = node.metrics.map(|at| format!(", with metrics at {at}")).unwrap_or_default();
         return Err(ExitError::usage(format!(
@@ -122,4 +124,16 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
         remount(&mut cluster, &wanted)?;
     }
     Ok(cluster)
+}
+
+/// Whether the arguments name ports that differ from those of an existing node.
+fn asks_for_other_ports(args: &StartArgs, node: &NodeConfig) -> bool {
+    let differs = |base: Option<u16>, address: Option<SocketAddr>| {
+        base.zip(address).is_some_and(|(base, address)| u64::from(base) + node.id != u64::from(address.port()))
+    };
+    let adds_metrics = args.metrics_base_port.is_some() && node.metrics.is_none();
+    adds_metrics
+        || differs(args.base_port, Some(node.address))
+        || differs(args.cs733_base_port, node.cs733)
+        || differs(args.metrics_base_port, node.metrics)
 }

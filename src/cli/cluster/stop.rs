@@ -15,8 +15,8 @@ pub fn stop(args: DirArgs, output: Output) -> ExitResult {
     let all: Vec<_> = cluster.config.nodes.iter().collect();
     end_mounts(&cluster)?;
     let ended = end_nodes(&cluster, &all, |line| output.print_text(line))?;
-    let (dir, what) = (cluster.dir.display(), json!({ "stopped": ended, "dir": cluster.dir.to_string_lossy() }));
-    output.show(&what, || match ended {
+    let dir = cluster.dir.display();
+    output.show(&json!({ "stopped": ended, "dir": cluster.dir.to_string_lossy() }), || match ended {
         0 => format!("nothing was running; the data is in {dir}"),
         1 => format!("1 node stopped; the data is in {dir}"),
         _ => format!("{ended} nodes stopped; the data is in {dir}"),

@@ -1,4 +1,8 @@
 //! `keelfs mount --background`: the mount is served by a separate process, which reports its progress to this one.
+//!
+//! That process is `keelfs mount --tell`. It writes each [`MountProgress`] as a line of JSON to a pipe. So the user
+//! sees its warnings and errors, and gets the prompt back only when the mount is ready, has failed, or goes on trying
+//! alone.
 
 use crate::cli::args::MountArgs;
 use crate::cli::output::Output;
@@ -21,9 +25,10 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
     let what = || "cannot start a keelfs process".to_string();
     let mut command = Command::new(std::env::current_exe().context(what)?);
     command.args(argv(args, dir, &log)?).current_dir("/");
-    // The child's arguments name its keys.
+    // The child gets its certificate directory as an argument, so it must not use the variable.
     command.env_remove(KEYS_VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = log.attach(&mut command)?.spawn().context(what)?;
+
     let lines = BufReader::new(child.stdout.take().ok_or_else(|| ExitError::failed(what()))?).lines();
     for line in lines {
         let line = line.context(what)?;
@@ -43,14 +48,24 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
 fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     let mut argv: Vec<OsString> = vec!["mount".into(), "--own-session".into(), args.export.to_string().into()];
     argv.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
-    let mut add = |name: &str, value: Option<OsString>| argv.extend(value.into_iter().flat_map(|v| [name.into(), v]));
-    add("--cluster", args.cluster.map(|cluster| cluster.to_string().into()));
-    add("--tls", client::keys_directory(args.keys_directory())?.map(Into::into));
-    add("--log-to", log.argument());
-    add("--namespace", args.namespace.clone().map(Into::into));
-    add("-o", (!args.options.is_empty()).then(|| args.options.join(",").into()));
-    argv.extend(args.at_once.then(|| "--at-once".into()));
-    argv.extend(args.sloppy.then(|| "--sloppy".into()));
+    let optional: [(&str, Option<OsString>); 5] = [
+        ("--cluster", args.cluster.map(|cluster| cluster.to_string().into())),
+        ("--tls", client::keys_directory(args.keys_directory())?.map(Into::into)),
+        ("--log-to", log.argument()),
+        ("--namespace", args.namespace.clone().map(Into::into)),
+        ("-o", (!args.options.is_empty()).then(|| args.options.join(",").into())),
+    ];
+    for (flag, value) in optional {
+        if let Some(value) = value {
+            argv.extend([flag.into(), value]);
+        }
+    }
+    if args.at_once {
+        argv.push("--at-once".into());
+    }
+    if args.sloppy {
+        argv.push("--sloppy".into());
+    }
     Ok(argv)
 }
 
@@ -58,9 +73,9 @@ fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) 
     if args.quiet {
         return Ok(());
     }
-    let (pid, dir, log) = (child.id(), dir.display(), log.to_string());
-    output.show(&json!({ "mount": args.dir, "pid": pid, "log": log }), || {
-        format!("mounted at {dir}, served by process {pid}; its log is {log}")
+    let pid = child.id();
+    output.show(&json!({ "mount": args.dir, "pid": pid, "log": log.to_string() }), || {
+        format!("mounted at {}, served by process {pid}; its log is {log}", dir.display())
     })
 }
 
@@ -75,6 +90,7 @@ fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
     Err(ExitError::new(Exit::Unavailable, message))
 }
 
+/// Waits for a child that has reported a failure, and returns the exit code that this process passes on.
 fn exit_of(child: &mut Child) -> ExitResult<Exit> {
     let status = child.wait().context(|| "cannot watch the mount's process".into())?;
     let known =

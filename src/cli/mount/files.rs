@@ -1,4 +1,4 @@
-//! `keelfs update` and `keelfs sync`.
+//! `keelfs update` and `keelfs sync`, which work on files of a mount, and need no connection to the nodes.
 
 use crate::cli::args::{SyncArgs, UpdateArgs};
 use crate::cli::output::{Output, confirm, with_bytes};
@@ -6,7 +6,7 @@ use crate::machine::error::ExitResult;
 use crate::machine::files::{self, update::Update};
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
     let UpdateArgs { file, create, rename, ttl, timeout, ignore_input, command } = args;
@@ -22,14 +22,16 @@ pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
     };
     let tries = update.run()?;
     if output.json {
-        // The update is made. A failure would tell the caller to repeat it.
+        // An error in printing is ignored: the update is made, and a failure would tell the caller to repeat it.
         _ = output.show(&with_file(&update.path, json!({ "tries": tries })), String::new);
     }
     Ok(())
 }
 
 pub fn sync(SyncArgs { paths }: SyncArgs, output: Output) -> ExitResult {
-    paths.iter().map(PathBuf::as_path).try_for_each(files::sync::sync)?;
+    for path in &paths {
+        files::sync::sync(path)?;
+    }
     if output.json {
         output.show(&Vec::from_iter(paths.iter().map(|path| with_file(path, json!({})))), String::new)?;
     }

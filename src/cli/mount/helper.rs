@@ -1,6 +1,8 @@
-//! The command lines of other programs. mount(8) runs
-//! `mount.keelfs SOURCE DIR [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE]`, and libfuse's mount.fuse runs
-//! `keelfs SOURCE DIR -o OPTIONS`. They also define the exit codes.
+//! This program as a helper of mount(8), which is how a line of `/etc/fstab` gets mounted.
+//!
+//! mount(8) runs `mount.keelfs SOURCE DIR [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE]`, and libfuse's mount.fuse runs
+//! `keelfs SOURCE DIR -o OPTIONS`. Both command lines are translated into the arguments of `keelfs mount --background`.
+//! The exit codes are those of mount(8).
 
 use super::REMOUNT;
 use crate::cli::args::MountArgs;
@@ -43,32 +45,51 @@ pub fn run(args: ExitResult<MountArgs>) -> ExitCode {
     }
 }
 
-fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
-    let (mut operands, mut options, mut flags) = (Vec::new(), Vec::new(), String::new());
-    let mut namespace = None;
+/// The words of a helper's command line, sorted by their kind.
+#[derive(Default)]
+struct HelperLine<'a> {
+    operands: Vec<&'a OsString>,
+    /// The letters of the flags without a value.
+    flags: String,
+    /// The values of `-o`.
+    options: Vec<String>,
+    /// The value of `-N`.
+    namespace: Option<String>,
+}
+
+/// Splits a command line as getopt(3) does. The values of `-t` and `-O` are ignored.
+fn split(argv: &[OsString]) -> ExitResult<HelperLine<'_>> {
+    let mut line = HelperLine::default();
     let mut argv = argv.iter();
     while let Some(arg) = argv.next() {
         let text = arg.to_string_lossy();
         let Some(letters) = text.strip_prefix('-').filter(|letters| !letters.is_empty()) else {
-            operands.push(arg);
+            line.operands.push(arg);
             continue;
         };
         // Letters can be combined, and the value of the last one can be attached: `-no ro`, `-oro`.
-        let valued = letters.find(['o', 'N', 't', 'O']);
-        let (plain, valued) = letters.split_at(valued.unwrap_or(letters.len()));
-        flags.push_str(plain);
-        let Some(letter) = valued.chars().next() else { continue };
-        let value = match &valued[1..] {
+        let flags_end = letters.find(['o', 'N', 't', 'O']).unwrap_or(letters.len());
+        let (flags, with_value) = letters.split_at(flags_end);
+        line.flags.push_str(flags);
+
+        let Some(letter) = with_value.chars().next() else { continue };
+        let value = match &with_value[1..] {
             "" => argv.next().map(|value| value.to_string_lossy().into_owned()),
             value => Some(value.to_owned()),
         };
         let value = value.ok_or_else(|| ExitError::usage(format!("-{letter} needs a value; {USAGE}")))?;
         match letter {
-            'o' => options.extend(value.split(',').map(str::to_owned)),
-            'N' => namespace = Some(value),
+            'o' => line.options.extend(value.split(',').map(str::to_owned)),
+            'N' => line.namespace = Some(value),
             _ => {}
         }
     }
+    Ok(line)
+}
+
+/// Translates a helper's command line into the arguments of `keelfs mount`.
+fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
+    let HelperLine { operands, flags, mut options, namespace } = split(argv)?;
     if let Some(unknown) = flags.chars().find(|flag| !"sfnvwr".contains(*flag)) {
         return Err(ExitError::usage(format!("-{unknown} is unknown; {USAGE}")));
     }
@@ -93,6 +114,7 @@ fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
     })
 }
 
+/// The nodes and the directory that the source of a mount names.
 fn export(source: &str, options: &[String]) -> ExitResult<Export> {
     // A remount needs no address. The source may be any name.
     if options.iter().any(|option| option == REMOUNT) {

@@ -1,4 +1,8 @@
 //! `keelfs mount`, `keelfs umount` and `keelfs remount`.
+//!
+//! `keelfs mount` checks the options, prepares the mount point, and then serves the mount until it is unmounted. With
+//! `--background` it starts a second process for that ([`background`]). That process runs this code too, with `--tell`,
+//! and skips what the first has done. mount(8) gets here through [`helper`].
 
 mod background;
 pub mod files;
@@ -23,10 +27,12 @@ use crate::machine::remount::{self, Remounted};
 use serde_json::json;
 use std::path::Path;
 
+/// The mount option that changes an existing mount.
 const REMOUNT: &str = "remount";
 
 /// `keelfs mount`
 pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
+    // Use this machine's certificate by default. A process that keelfs itself has started is told which one to use.
     if args.keys_directory().is_none() && !args.own_session {
         args.tls = find::keys_for(&args.export.nodes);
     }
@@ -44,6 +50,8 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     if args.own_session && !args.tell {
         detach_from_terminal()?;
     }
+
+    // `run` executes a step in the mount namespace of `--namespace`, and wraps the step's result in its own.
     let what = || "cannot mount in another namespace".to_string();
     let namespace = Namespace::named(args.namespace.as_deref()).context(what)?;
     let dir = namespace.run(|| points::absolute(&args.dir)).context(what)??;
@@ -51,29 +59,32 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
         return namespace.run(|| change_flags(args, &dir)).context(what)?;
     }
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
-    take(&mut options, args)?;
+    apply_options(&mut options, args)?;
+
     // With --tell, the process that started this one has prepared the directory and printed the warnings.
     let point = if namespace.is_ours() && !args.tell { points::prepare(&dir)? } else { None };
-    // With --at-once, the node has logged this warning.
-    if point.is_some()
-        && !args.at_once
-        && let Some(hidden) = hidden_by_mount(&dir)
-    {
-        warn(&hidden);
-    }
-    // Services may start before the cluster does. Users other than root cannot mount on a closed directory.
-    if let Some(point) = &point
-        && options.retry.at_boot
-        && !args.fake
-        && rustix::process::geteuid().is_root()
-    {
-        point.close();
+    if let Some(point) = &point {
+        // With --at-once, the node has logged this warning.
+        if !args.at_once
+            && let Some(hidden) = hidden_by_mount(&dir)
+        {
+            warn(&hidden);
+        }
+        // At boot, services may start before the cluster does, so keep them out of the local directory. Users other
+        // than root cannot mount on a directory that is closed in this way.
+        let mounts_at_boot = options.retry.at_boot && !args.fake;
+        if mounts_at_boot && rustix::process::geteuid().is_root() {
+            point.close();
+        }
     }
     drop(namespace);
-    match args.background {
-        _ if args.fake => block_on(serving::probe(&request(args), &dir, &options)),
-        true => background::start(args, &dir, &options.retry, output),
-        false => block_on_one_thread(serving::serve(&request(args), &dir, options, point)),
+
+    if args.fake {
+        block_on(serving::probe(&request(args), &dir, &options))
+    } else if args.background {
+        background::start(args, &dir, &options.retry, output)
+    } else {
+        block_on_one_thread(serving::serve(&request(args), &dir, options, point))
     }
 }
 
@@ -94,7 +105,7 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     let what = || format!("cannot remount {}", dir.display());
     let mut options = fuse::flags_of(dir).context(what)?;
     let was_synchronous = options.write_behind.is_none();
-    take(&mut options, args)?;
+    apply_options(&mut options, args)?;
     if was_synchronous && options.write_behind.is_some() {
         warn("write-behind takes effect only when you mount again, as `keelfs remount` does");
     }
@@ -104,19 +115,21 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
 /// `keelfs umount`
 pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
-    // Otherwise a container engine would create its volumes on the local disk.
+    // If this machine mounts there at boot, the local directory stays closed to programs. Otherwise a container engine
+    // would create its volumes on the local disk.
     let stays_locked = !args.unlock && points::is_permanent(&dir);
     let afterwards = if stays_locked { points::Afterwards::Unchanged } else { points::Afterwards::Open };
     points::sync_and_release(&dir, args.lazy, afterwards)?;
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 
-/// Apply the arguments of `-o`, except the directory of the keys, which does not concern the kernel.
-fn take(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
-    // Values that contain a comma are quoted.
+/// Apply the arguments of `-o`, except the certificate directory, which does not concern the kernel.
+fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
+    // Split the options again, because a quoted value may contain a comma.
     let mut argv = fuse::split(&args.options.join(","));
     argv.retain(|arg| !arg.starts_with(TLS_OPTION));
-    if args.sloppy { options.take_known(&argv) } else { options.take(&argv) }.map_err(bad_option)
+    let applied = if args.sloppy { options.take_known(&argv) } else { options.take(&argv) };
+    applied.map_err(bad_option)
 }
 
 /// `keelfs remount`
@@ -124,7 +137,7 @@ pub async fn remount(force: bool, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can remount: use sudo"));
     }
-    // The terminal may be gone.
+    // An error in printing must not stop the remount halfway: the terminal may be gone.
     let show_step = |step: &str| _ = output.print_text(step);
     let Remounted { points, restarted } = remount::run(&find::node_of_package()?, force, &show_step).await?;
     output.show(&json!({ "remounted": points, "restarted": restarted }), || format!("remounted {}", points.join(", ")))

@@ -19,18 +19,21 @@ pub fn generate(dir: &Path) -> ExitResult {
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         clap_complete::generate_to(shell, &mut CommandLine::command(), NAME, dir).context(what)?;
     }
-    let (mut settings, template) = (dir.join("keelfs.toml"), config::template());
+
+    let mut settings = dir.join("keelfs.toml");
+    let template = config::template();
     if std::fs::read(&settings).is_ok_and(|old| old != template.as_bytes()) {
         warn(&format!("{} has other settings, and stays: the default ones are in keelfs.toml.new", settings.display()));
         settings.add_extension("new");
     }
     std::fs::write(settings, template).context(what)?;
+
     let mut command = CommandLine::command().disable_help_subcommand(true);
     command.build();
     write_pages(&command, dir).context(what)
 }
 
-/// The man page of a command, and of each of its subcommands.
+/// Writes the man page of a command, and of each of its subcommands.
 fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
         write_pages(subcommand, dir)?;
@@ -51,7 +54,8 @@ fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
     std::fs::write(dir.join(man.get_filename()), page)
 }
 
-/// The text after the options. Its indented lines are commands or tables, and keep their form.
+/// Formats the text after the options. Its indented lines are commands or tables, and keep their form: in roff, `.nf`
+/// stops the filling of lines, and `.fi` resumes it.
 fn notes_section(notes: &str) -> Roff {
     let mut page = Roff::new();
     page.control("SH", ["NOTES"]);

@@ -1,6 +1,9 @@
-//! `keelfs invite`
+//! `keelfs invite`: prints an invitation for one more machine, and lists and revokes the certificates of the cluster.
+//!
+//! An invitation contains a new certificate, which the cluster's CA signs. So creating and revoking need the CA's
+//! directory. `--list` does not, because the nodes keep the ledger.
 
-use super::keys::limit;
+use super::keys::scope;
 use crate::cli::args::{InviteArgs, RemoteArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
@@ -37,11 +40,12 @@ pub async fn invite(args: InviteArgs, output: Output) -> ExitResult {
 }
 
 async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) -> ExitResult {
-    let limit = limit(args.path.as_ref(), args.read_only)?;
+    let scope = scope(args.path.as_ref(), args.read_only)?;
     let role = if args.client { Role::Client } else { Role::Node };
     let remote = find::cluster(&args.remote)?;
-    let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, limit.as_ref()).await?;
+    let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
+    // The new machine gets the important mount options of this machine.
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
         invitation.options = mount_options::lacking("", &settings.options.join(",")).join(",");
     }
@@ -62,7 +66,7 @@ async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs
 
 /// A row of `invite --list`.
 #[derive(Serialize)]
-struct KeyRow {
+struct CertificateRow {
     name: String,
     role: String,
     path: String,
@@ -73,7 +77,7 @@ struct KeyRow {
     expires: String,
     /// `None`: no use is known, but one may have gone unrecorded.
     used: Option<bool>,
-    /// The nodes that have run with the keys.
+    /// The nodes that have run with this certificate.
     nodes: Vec<String>,
 }
 
@@ -91,20 +95,26 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
             warn(&format!("{} does not list certificates: {why}", node.name));
         }
     }
-    let mut rows: Vec<KeyRow> = registry.ledger.invited().map(|key| KeyRow::of(&registry.ledger, key)).collect();
+
+    let ledger = &registry.ledger;
+    let mut rows: Vec<_> = ledger.invited().map(|invited| CertificateRow::of(ledger, invited)).collect();
     rows.sort_by_cached_key(|row| (row.name.clone(), row.invited.clone()));
     let heads = ["NAME", "ROLE", "PATH", "ACCESS", "INVITED", "EXPIRES", "USED"];
     output.show(&rows, || {
-        if rows.is_empty() { "no invitations".into() } else { columns(heads, rows.iter().map(KeyRow::cells).collect()) }
+        if rows.is_empty() {
+            "no invitations".into()
+        } else {
+            columns(heads, rows.iter().map(CertificateRow::cells).collect())
+        }
     })
 }
 
-impl KeyRow {
-    fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> KeyRow {
+impl CertificateRow {
+    fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> CertificateRow {
         let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
         let nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
         let is_used = ledger.is_used(&holder.serial);
-        KeyRow {
+        CertificateRow {
             name: invitation.name.clone(),
             role: holder.role.to_string(),
             path: holder.limit.as_ref().map_or("/".into(), |limit| String::from_utf8_lossy(&limit.path).into()),

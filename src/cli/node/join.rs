@@ -1,4 +1,5 @@
-//! `keelfs join`
+//! `keelfs join`: makes this machine a new node of a running cluster. It creates the node's data directory, and tells
+//! the user how to start the node.
 
 use crate::cli::args::JoinArgs;
 use crate::cli::find;
@@ -16,31 +17,38 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
     let local = find::node(&args.new.local)?;
     let remote = find::cluster_with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, witness, .. } = args;
-    let (becomes, then) = if learner {
+    let (becomes, outlook) = if learner {
         (TargetRole::Learner, "it stays a learner until it is promoted: see `keelfs member promote --help`")
     } else {
         (TargetRole::Voter, "it becomes a voter when it has caught up")
     };
-    let id = match (as_node, address) {
-        (Some(node), _) => {
+    let id = match as_node {
+        // `keelfs member add` has already made this node a member.
+        Some(node) => {
             init_reserved(&remote, &local.data, node).await?;
             node
         }
-        (None, address) => {
-            let node_address = address.map_or_else(|| local.address(), Ok)?;
+        None => {
+            let node_address = match address {
+                Some(address) => address,
+                None => local.address()?,
+            };
             check_new_address(&remote, &node_address, None).await?;
             let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };
             new_node(&remote, (&local.data, new.name), &node_address, role, &format!("join as {node_address}")).await?
         }
     };
-    show_new_node(&remote, &local, id, output, then).await
+    show_new_node(&remote, &local, id, output, outlook).await
 }
 
-pub async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output: Output, then: &str) -> ExitResult {
-    let (cluster, data, start) = (remote.cluster().await?, &local.data, local.start_command());
+/// Prints the new node, and how to start it. `outlook` says what happens after the start.
+pub async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output: Output, outlook: &str) -> ExitResult {
+    let cluster = remote.cluster().await?;
+    let data = &local.data;
+    let start = local.start_command();
     let shown = data.display();
     let keys = if remote.has_keys() && local.needs_tls_flag() { " --tls DIR (of its own certificate)" } else { "" };
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
-        format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {then}")
+        format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {outlook}")
     })
 }

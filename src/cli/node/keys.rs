@@ -1,4 +1,4 @@
-//! `keelfs keys`: the keys that authenticate the nodes and clients of a cluster.
+//! `keelfs keys`: creates and revokes the certificates that authenticate the nodes and clients of a cluster.
 //!
 //! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a
 //! process.
@@ -25,11 +25,12 @@ use std::path::{Path, PathBuf};
 pub fn run(subcommand: KeysCommand, output: Output) -> ExitResult {
     match subcommand {
         KeysCommand::Create { dir } => create(&dir, output),
-        KeysCommand::Node(args) => issue_keys(&args, Role::Node, None, output),
+        KeysCommand::Node(args) => issue_certificate(&args, Role::Node, None, output),
         KeysCommand::Client(args) => {
-            issue_keys(&args.issue, Role::Client, limit(args.path.as_ref(), args.read_only)?, output)
+            let scope = scope(args.path.as_ref(), args.read_only)?;
+            issue_certificate(&args.issue, Role::Client, scope, output)
         }
-        KeysCommand::Revoke { authority, keys } => revoke_keys(&authority, &keys, output),
+        KeysCommand::Revoke { authority, keys } => revoke_certificates(&authority, &keys, output),
     }
 }
 
@@ -46,15 +47,17 @@ fn create(dir: &Path, output: Output) -> ExitResult {
 }
 
 /// `keelfs keys node` and `keelfs keys client`
-fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output) -> ExitResult {
+fn issue_certificate(args: &IssueArgs, role: Role, scope: Option<Limit>, output: Output) -> ExitResult {
     let IssueArgs { authority, dir, name } = args;
-    match &limit {
-        Some(limit) => issue_limited(authority, dir, limit)?,
+    match &scope {
+        Some(scope) => issue_limited(authority, dir, scope)?,
         None => issue(authority, dir, role)?,
     }
     let name = name.clone().unwrap_or_else(|| name_of(dir));
-    record_keys(authority, &name, dir);
-    let (shown, days) = (shell_word(dir), CERTIFICATE_TIME.as_secs() / 86_400);
+    record_certificate(authority, &name, dir);
+
+    let shown = shell_word(dir);
+    let days = CERTIFICATE_TIME.as_secs() / 86_400;
     let then = match role {
         Role::Node => format!("keelfs serve --tls {shown} …"),
         Role::Client => format!("keelfs mount --tls {shown} …"),
@@ -67,33 +70,37 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
     })
 }
 
-/// The keys work without a record, so a failure is only a warning.
-fn record_keys(authority: &Path, name: &str, dir: &Path) {
+/// Records a new certificate under its name, for `keelfs invite --list` and `--revoke`. The certificate works without a
+/// record, so a failure is only a warning.
+fn record_certificate(authority: &Path, name: &str, dir: &Path) {
     let certificate = match record(authority, name, dir) {
         Ok(certificate) => certificate,
         Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke it")),
     };
-    // Any other authority may belong to another cluster.
-    if is_same(authority, Path::new(AUTHORITY))
-        && let Err(why) = find::node_of_package().and_then(|local| block_on(announce(&local, name, &certificate)))
-    {
+    // Tell the nodes only of certificates from this machine's CA. Any other CA may belong to another cluster.
+    if !is_same(authority, Path::new(AUTHORITY)) {
+        return;
+    }
+    let announced = find::node_of_package().and_then(|local| block_on(announce(&local, name, &certificate)));
+    if let Err(why) = announced {
         warn(&format!(
             "the nodes do not list this certificate until you run `keelfs invite --list` on this machine: {why}"
         ));
     }
 }
 
-/// The last name of the directory, as far as it is a valid name of keys.
+/// The default name of a certificate: the last name of its directory, if that is valid for a certificate.
 fn name_of(dir: &Path) -> String {
     let last = dir.canonicalize().ok().and_then(|dir| Some(dir.file_name()?.to_string_lossy().into_owned()));
     last.and_then(|last| key_name(&last).ok()).unwrap_or("unnamed".into())
 }
 
-/// `None`: the client may use everything.
-pub fn limit(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
-    // The directory may be created later, so a wrong path causes no error.
-    if let Some(meant) =
-        path.and_then(|path| MountedPath::if_known(path.as_ref())?.whole().filter(|meant| meant != path))
+/// The scope that `--path` and `--read-only` give a client's certificate. `None`: the client may use everything.
+pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
+    // The user may have given a local path. That is only a warning, because the directory may be created later.
+    if let Some(path) = path
+        && let Some(meant) = MountedPath::if_known(path.as_ref()).and_then(|mounted| mounted.whole())
+        && meant != *path
     {
         warn(&format!("--path begins at the root of the tree, not of this machine; did you mean {meant}?"));
     }
@@ -107,7 +114,7 @@ pub fn limit(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limi
 }
 
 /// `keelfs keys revoke`
-fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> ExitResult {
+fn revoke_certificates(authority: &Path, keys: &[PathBuf], output: Output) -> ExitResult {
     let (list, count) = revoke(authority, keys)?;
     output.show(&json!({ "list": list.to_string_lossy(), "revoked": count }), || how_to_install(&list, count))
 }

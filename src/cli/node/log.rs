@@ -23,16 +23,21 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
     let _locked = DirectoryLock::acquire_shared(&directory.path)?;
     let log = open(&directory)?;
     let committed = log.committed().map(|id| id.index);
-    let end =
-        log.state().last.map_or(0, |last| last.index + 1).min(args.to.map_or(u64::MAX, |to| to.saturating_add(1)));
-    let mut next = args.from.max(log.state().last_purged.map_or(0, |purged| purged.index + 1));
+
+    // Print the entries that the log has and the arguments ask for. `end` is the first index after them.
+    let log_start = log.state().last_purged.map_or(0, |purged| purged.index + 1);
+    let log_end = log.state().last.map_or(0, |last| last.index + 1);
+    let end = log_end.min(args.to.map_or(u64::MAX, |to| to.saturating_add(1)));
+    let mut next = args.from.max(log_start);
     while next < end {
-        let entries = log.entries(next, end, PIECE_BYTES, args.body > 0)?;
+        let with_bodies = args.body > 0;
+        let entries = log.entries(next, end, PIECE_BYTES, with_bodies)?;
         let Some(last) = entries.last() else { break };
         next = last.id.index + 1;
         let lines: Vec<String> =
             entries.iter().map(|entry| line(entry, committed, &args, output)).collect::<ExitResult<_>>()?;
-        if !raw(lines.concat().as_bytes())? {
+        let has_reader = raw(lines.concat().as_bytes())?;
+        if !has_reader {
             break;
         }
     }
@@ -46,6 +51,7 @@ pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
     Ok(Log::open_on(Arc::new(disk), options)?)
 }
 
+/// One entry as a line of text or JSON. `committed` is the highest index that the node knew to be committed.
 fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -> ExitResult<String> {
     let id = entry.id;
     let recorded = recorded(&entry.command).context(|| format!("cannot read entry {}", id.index))?;
@@ -87,6 +93,7 @@ fn text(recorded: &Recorded) -> String {
     }
 }
 
+/// Adds the content of an entry to its JSON object.
 fn describe(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
     match recorded {
         Recorded::Blank => object["kind"] = "blank".into(),
@@ -103,12 +110,12 @@ fn describe(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
             object["sequence"] = request.sequence.0.into();
             object["first_outstanding"] = request.first_outstanding.0.into();
             object["credentials"] = serde_json::to_value(request.credentials)?;
-            // JSON has no integers of more than 64 bits.
+            // A command with an integer of more than 64 bits has no JSON form, and is printed as text.
             let command = serde_json::to_value(&request.command);
             object["command"] = command.unwrap_or_else(|_| format!("{:?}", request.command).into());
             readable(&mut object["command"]);
             if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = &request.command {
-                // These commands serialize as bytes.
+                // The commands in a queue of write-behind serialize as bytes. Show them as commands instead.
                 for (at, change) in changes.iter().enumerate() {
                     let shown = &mut object["command"]["Queued"]["step"]["Changes"][at]["command"];
                     *shown = serde_json::to_value(&change.command)?;

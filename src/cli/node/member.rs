@@ -149,12 +149,14 @@ async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     let roster = remote.roster().await?;
     let mut others = args.members.iter().map(|name| find_member(&roster, name)).collect::<ExitResult<BTreeSet<_>>>()?;
+    // A removal names one node, and any others that leave in the same step.
     let node = others.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
     let mut json = json!({ "removed": node });
     if !others.is_empty() {
         json["also_removed"] = json!(others);
     }
     remove_member(&remote, node, others).await?;
+
     let line =
         |name| format!("node {name} is removed; its node id will not be reused, and its data directory can be deleted");
     let lines: Vec<String> = args.members.iter().map(line).collect();
@@ -170,7 +172,8 @@ async fn remaining(remote: &Remote) -> Option<Readiness> {
         let tolerance = roster.failure_tolerance();
         let all_respond = tolerance.as_ref().is_some_and(|tolerance| tolerance.silent.is_empty());
         if all_respond || Instant::now() >= deadline {
-            return tolerance.and(Some(remote.readiness(&roster).await));
+            let readiness = remote.readiness(&roster).await;
+            return tolerance.is_some().then_some(readiness);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -190,24 +193,25 @@ fn tolerance_text(remaining: &Readiness) -> String {
     format!("\nvoters left: {}, of which {more} may fail{}", remaining.voters(), remaining.faults())
 }
 
-/// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a
-/// member. So an error counts as success if the node was a member before and is not one now.
+/// Removes `node` and `others` in one step.
 async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) -> ExitResult {
-    let is_member = async || Some(remote.roster().await.ok()?.nodes.contains_key(&node));
     let roster = remote.roster().await.ok();
-    let before = roster.as_ref().map(|roster| roster.nodes.contains_key(&node));
+    let was_member = roster.as_ref().is_some_and(|roster| roster.nodes.contains_key(&node));
     let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
     let what = format!("remove node {}", all.join(", "));
     if let Some(mut remaining) = roster {
         remaining.nodes.retain(|id, _| *id != node && !others.contains(id));
         check_storage(remote, &remaining).await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
     }
+
     let change =
         if others.is_empty() { MemberChange::Remove { node } } else { MemberChange::RemoveWith { node, others } };
-    match change_members(remote, change, &what).await {
-        Err(_) if before == Some(true) && is_member().await == Some(false) => Ok(()),
-        other => other.map(drop),
-    }
+    let Err(error) = change_members(remote, change, &what).await else { return Ok(()) };
+
+    // A response may be lost, for example when the leader fails. The retry is then refused, because the node is no
+    // longer a member. So an error counts as success if the node was a member before and is not one now.
+    let is_removed = was_member && remote.roster().await.is_ok_and(|roster| !roster.nodes.contains_key(&node));
+    if is_removed { Ok(()) } else { Err(error) }
 }
 
 /// Fails if a majority of these members would depend on a node that could not go on writing, or start again. The leader
@@ -238,6 +242,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
             None => warn(&format!("node {old} is running and responds; it is replaced anyway")),
         }
     }
+
     let node_address = match args.address {
         Some(node_address) => {
             check_new_address(&remote, &node_address, Some(old)).await?;
@@ -248,8 +253,15 @@ async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
             ExitError::usage(format!("node {old} has no address that the new node could use: give one with --address"))
         })?,
     };
+
     let what = format!("replace node {old}");
-    let kind = args.witness.then_some(NodeKind::Witness).or(args.no_witness.then_some(NodeKind::Data));
+    let kind = if args.witness {
+        Some(NodeKind::Witness)
+    } else if args.no_witness {
+        Some(NodeKind::Data)
+    } else {
+        None
+    };
     let role = NewRole { becomes: TargetRole::Instead(old), kind };
     let id = new_node(&remote, (&local.data, args.name), &node_address, role, &what).await?;
     show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
@@ -270,11 +282,12 @@ async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, 
         }
         let what = format!("move node {node}");
         let moved = change_members(&remote, MemberChange::Move { node, place: address.clone() }, &what).await;
-        // The response may be lost with a leader.
-        if let Err(error) = moved
-            && !remote.roster().await.is_ok_and(|roster| roster.nodes.get(&node).is_some_and(is_there))
-        {
-            return Err(error);
+        if let Err(error) = moved {
+            // The move may have been made, and only its response lost, for example when the leader fails.
+            let has_moved = remote.roster().await.is_ok_and(|roster| roster.nodes.get(&node).is_some_and(is_there));
+            if !has_moved {
+                return Err(error);
+            }
         }
     }
     output.show(&json!({ "id": node, "address": address }), || {
@@ -282,7 +295,8 @@ async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, 
     })
 }
 
-/// A node of an earlier release would not listen at its new address. It does not tell its clock either.
+/// Fails if the node runs an earlier release, which would not listen at its new address. Such a node is recognized by
+/// not telling its clock.
 async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> ExitResult {
     let Ok(node_address) = entry.member.address.parse() else { return Ok(()) };
     let Some(address) = responds_at(remote, node, &node_address).await else { return Ok(()) };
@@ -308,30 +322,30 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });
     let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
-    let retire = || if local.settings_of_package().is_some() { manager::disable_node() } else { Ok(()) };
+    let disable_service = || if local.settings_of_package().is_some() { manager::disable_node() } else { Ok(()) };
     if directory.removed {
-        retire()?;
+        disable_service()?;
         return show_removal(output, json, &text, None);
     }
-    let remote = Remote::to(
-        client::look_up(&members(&directory))?,
-        directory.cluster,
-        client::load_keys(local.keys(args.tls.as_deref()).as_deref())?,
-        args.timeout,
-    )?;
+
+    let addresses = client::look_up(&members(&directory))?;
+    let keys = client::load_keys(local.keys(args.tls.as_deref()).as_deref())?;
+    let remote = Remote::to(addresses, directory.cluster, keys, args.timeout)?;
     remove_member(&remote, node, BTreeSet::new()).await?;
     let remaining = remaining(&remote).await;
-    wait_until_ended(&remote, directory.address().and_then(|own| own.resolve_blocking().ok()), node).await;
-    retire()?;
+    if let Some(address) = directory.address().and_then(|own| own.resolve_blocking().ok()) {
+        wait_until_ended(&remote, address, node).await;
+    }
+    disable_service()?;
     show_removal(output, json, &text, remaining.as_ref())
 }
 
 /// Wait until the removed node ends, which it does when it learns of its removal.
-async fn wait_until_ended(remote: &Remote, address: Option<SocketAddr>, node: NodeId) {
-    let (Some(address), mut progress) = (address, Progress::new()) else { return };
+async fn wait_until_ended(remote: &Remote, address: SocketAddr, node: NodeId) {
+    let mut progress = Progress::new();
     progress.show(&format!("waiting until node {node} has ended …"));
     while Instant::now() < remote.deadline() {
-        match remote.status_of(address, Instant::now() + Duration::from_secs(1)).await {
+        match remote.status_of(address, Instant::now() + RESPONSE_TIMEOUT).await {
             Ok(status) if status.node == node => tokio::time::sleep(POLL_INTERVAL).await,
             _ => return,
         }

@@ -1,4 +1,7 @@
 //! The subcommands that create, run and change nodes.
+//!
+//! Most users need only `setup` and `invite`, which prepare a whole machine. `keys`, `init`, `join` and `serve` take
+//! the same steps one by one. The work itself is done by the module `machine`.
 
 pub mod generate;
 pub mod invite;

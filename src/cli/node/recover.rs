@@ -1,4 +1,11 @@
 //! `keelfs recover`: a new cluster from one node, when a majority of the old one is lost for good.
+//!
+//! For example, two of three machines are destroyed. The third can never commit again, not even the removal of the
+//! other two. So this subcommand gives the stopped node a new cluster id, and makes it the only member. Changes that
+//! only the lost nodes had are gone.
+//!
+//! The old and the new cluster must never both accept changes. So the subcommand refuses if a majority of the old
+//! cluster still responds, and nodes of the old cluster stop when they reach the new one.
 
 use super::log::open;
 use crate::cli::args::RecoverArgs;
@@ -29,13 +36,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
     let data = local.data.display();
-    let no_data = |exit| {
-        let advice = "Mount the node's disk, name its directory with --data, or recover on another machine. If no node has \
-                      data, restore a backup (docs/recovery.md)";
-        ExitError::new(exit, format!("cannot recover from {data}: it contains no data. {advice}"))
-    };
     let is_missing = !DataDirectory::exists(&local.data) && local.check_access().is_ok();
-    let mut directory = local.open_node().map_err(|why| if is_missing { no_data(why.exit) } else { why })?;
+    let mut directory =
+        local.open_node().map_err(|why| if is_missing { no_data(&local.data, why.exit) } else { why })?;
     directory.check_member()?;
     if witness::is_marked(&directory.path) {
         return Err(ExitError::failed(format!(
@@ -43,40 +46,38 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
              data node. If all data nodes are lost, restore a backup"
         )));
     }
+
+    // Examine the log without changing it.
     let lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
     let _locked = lock(&directory.path)?;
-    let unchanged = open(&directory)?;
-    let log_end = log_end(&unchanged).context(|| format!("cannot read the log in {data}"))?;
-    let log_end = log_end.ok_or_else(|| no_data(Exit::Failed))?;
-    let lost = find_lost(unchanged);
+    let read_only_log = open(&directory)?;
+    let log_end = log_end(&read_only_log).context(|| format!("cannot read the log in {data}"))?;
+    let log_end = log_end.ok_or_else(|| no_data(&local.data, Exit::Failed))?;
+    let lost = find_lost(read_only_log);
     if args.dry_run {
         return report(&directory, &log_end, lost.as_ref(), output);
     }
+
     let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
     check_others(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &log_end))?;
-        let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
-                        cluster stop when they reach this one. To get only the files, use `keelfs backup --data`";
-        match confirm(question)? {
-            Some(true) => {}
-            Some(false) => return Err(ExitError::failed(format!("{data} was not changed"))),
-            None => {
-                return Err(ExitError::usage(format!("this creates a new cluster from {data}: confirm with --yes")));
-            }
-        }
+        confirm_recovery(&local.data)?;
     }
+
     let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
     let log = Log::open(&directory.log())?;
     let cannot_write = || format!("cannot write to {data}; try again with the same command");
     if let Some(lost) = &lost {
         lost.record(&log).context(cannot_write)?;
     }
-    // The id comes first: under the old one, this node could contradict a majority that comes back.
+    // The new cluster id comes first: under the old one, this node could contradict a majority that comes back.
     directory.begin_successor(log_end.last.index)?;
     lead_alone(&log, directory.node, &address, log_end.last).await.context(cannot_write)?;
+
     let DataDirectory { cluster, node, .. } = &directory;
-    let value = json!({ "data": data.to_string(), "cluster": cluster, "node": node, "damaged_files": lost.as_ref().map(files) });
+    let damaged_files = lost.as_ref().map(files);
+    let value = json!({ "data": data.to_string(), "cluster": cluster, "node": node, "damaged_files": damaged_files });
     output.show(&value, || {
         format!(
             "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `{}`. Then add the other \
@@ -86,11 +87,33 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     })
 }
 
-/// Names the files without data. Damage does not fail the command: the dry run must still show how recent the log is.
+fn no_data(data: &Path, exit: Exit) -> ExitError {
+    let advice = "Mount the node's disk, name its directory with --data, or recover on another machine. If no node has \
+                  data, restore a backup (docs/recovery.md)";
+    ExitError::new(exit, format!("cannot recover from {}: it contains no data. {advice}", data.display()))
+}
+
+fn confirm_recovery(data: &Path) -> ExitResult {
+    let data = data.display();
+    let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
+                    cluster stop when they reach this one. To get only the files, use `keelfs backup --data`";
+    match confirm(question)? {
+        Some(true) => Ok(()),
+        Some(false) => Err(ExitError::failed(format!("{data} was not changed"))),
+        None => Err(ExitError::usage(format!("this creates a new cluster from {data}: confirm with --yes"))),
+    }
+}
+
+/// Finds the files whose data this node lacks, and warns of them. `None`: the search has failed. That does not fail the
+/// subcommand, because a dry run must still show how recent the log is.
 fn find_lost(log: Log) -> Option<LostData> {
-    let lost = LostData::find(&log)
-        .inspect_err(|why| warn(&format!("cannot tell whether all files have their data: {why}; prefer another node")))
-        .ok()?;
+    let lost = match LostData::find(&log) {
+        Ok(lost) => lost,
+        Err(why) => {
+            warn(&format!("cannot tell whether all files have their data: {why}; prefer another node"));
+            return None;
+        }
+    };
     for path in &lost.paths {
         warn(&format!("data is missing: {}", printable(path)));
     }
@@ -108,7 +131,8 @@ fn files(lost: &LostData) -> Value {
     lost.paths.iter().map(|path| with_bytes("path", path, json!({}))).collect()
 }
 
-/// `setup` starts the service and waits for the mount, but needs the settings of the package, with a certificate.
+/// The command with which the user should start the recovered node. `keelfs setup` is best, because it starts the
+/// service and waits for the mount. But it needs the settings of the package, with a certificate.
 fn start_command(local: &Local, keys: Option<&Path>) -> String {
     match (local.settings_of_package(), keys) {
         (Some(settings), _) if settings.tls.is_some() => "keelfs setup".into(),
@@ -125,6 +149,8 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
     if addresses.is_empty() {
         return Ok(());
     }
+
+    // Ask for nodes of any cluster, to notice an earlier recovery.
     let any = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
     let statuses = addresses.iter().map(|address| any.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
     let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
@@ -134,12 +160,19 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
             new.cluster, new.address
         )));
     }
-    check_lost(directory, Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?).await?;
+
+    let old_cluster = Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?;
+    check_majority_is_lost(directory, old_cluster).await?;
+
+    // A running data node may have newer data. A running witness cannot be recovered from, but may make a recovery
+    // needless.
     let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
     let have_majority = survivors.len() + 1 > directory.members.len() / 2;
-    for survivor @ NodeStatus { node, address, .. } in survivors {
+    for survivor in survivors {
+        let NodeStatus { node, address, .. } = survivor;
         let metrics = any.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
-        if !metrics.is_some_and(|metrics| is_witness(&metrics, *node)) {
+        let is_known_witness = metrics.is_some_and(|metrics| is_witness(&metrics, *node));
+        if !is_known_witness {
             check_survivor(survivor, log_end)?;
         } else if have_majority {
             return Err(ExitError::failed(format!(
@@ -154,7 +187,7 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
 }
 
 /// Fails if a majority of the old cluster still responds.
-async fn check_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
+async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     match remote.check_access().await {
         Err(why) if why.exit == Exit::Unavailable => return Ok(()),
         checked => checked?,
@@ -170,9 +203,11 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     }
 }
 
-/// A running node does not tell the term of its last entry, so only its dry run can decide.
+/// Fails if a running node has a longer log than this node. A running node does not tell the term of its last entry, so
+/// only a dry run on that node can decide which log is newer.
 fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> ExitResult {
-    let (own, other) = (log_end.last.index, replica.last_log.max(replica.applied));
+    let own = log_end.last.index;
+    let other = replica.last_log.max(replica.applied);
     let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
     if other > own {
         return Err(ExitError::failed(format!(
@@ -185,6 +220,7 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
     Ok(())
 }
 
+/// Prints the result of a dry run.
 fn report(directory: &DataDirectory, log_end: &LogEnd, lost: Option<&LostData>, output: Output) -> ExitResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
@@ -196,10 +232,12 @@ fn report(directory: &DataDirectory, log_end: &LogEnd, lost: Option<&LostData>, 
 
 fn text(directory: &DataDirectory, log_end: &LogEnd) -> String {
     let changed = changed(log_end).map(|time| format!(", last change {time}")).unwrap_or_default();
-    let (node, members) = (directory.node, directory.members.len());
+    let node = directory.node;
+    let members = directory.members.len();
     format!("node {node} of {members}: term {}, entry {}{changed}", log_end.last.term, log_end.last.index)
 }
 
+/// The time of the last change in the log, in the form of RFC 3339.
 fn changed(log_end: &LogEnd) -> Option<String> {
     let seconds = u64::try_from(log_end.changed?.seconds).ok()?;
     let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;

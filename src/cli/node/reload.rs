@@ -1,4 +1,4 @@
-//! `keelfs reload`
+//! `keelfs reload`: sends SIGHUP to this machine's node and mounts, which then load their certificates again.
 
 use crate::cli::args::ReloadArgs;
 use crate::cli::output::Output;
@@ -10,7 +10,6 @@ use crate::node::{DataDirectory, check_keys};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-/// A signal has no result, so this process reads the keys too, and fails if the others will refuse them.
 pub fn reload(ReloadArgs { pid, config }: ReloadArgs, output: Output) -> ExitResult {
     match pid {
         Some(pid) => {
@@ -22,9 +21,12 @@ pub fn reload(ReloadArgs { pid, config }: ReloadArgs, output: Output) -> ExitRes
             reload_all()?;
         }
     }
+
+    // A signal has no result. So this process loads the certificate too, and fails if the others will refuse it.
     let settings = config::load(&config)?;
     let keys = settings.tls.as_deref().map(Keys::load).transpose()?;
-    if pid.is_some() || DataDirectory::exists(&settings.data) {
+    let has_node = pid.is_some() || DataDirectory::exists(&settings.data);
+    if has_node {
         check_keys(keys.as_ref())?;
     }
     if output.json { output.show(&json!({ "reloaded": pid }), String::new) } else { Ok(()) }

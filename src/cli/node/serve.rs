@@ -27,15 +27,21 @@ const MOUNT_LOG: &str = "mount.log";
 pub fn init(args: InitArgs, output: Output) -> ExitResult {
     let mut members = BTreeMap::new();
     for member in &args.members {
-        if members.insert(member.node, member.node_address.clone()).is_some() {
+        let earlier = members.insert(member.node, member.node_address.clone());
+        if earlier.is_some() {
             return Err(ExitError::usage(format!("--member names node {} twice", member.node)));
         }
     }
     let InitArgs { local, address, cluster, node, .. } = args;
-    let (local, node) = (find::node(&local)?, node.unwrap_or(1));
+    let local = find::node(&local)?;
+    let node = node.unwrap_or(1);
     let data = &local.data;
     if members.is_empty() {
-        members.insert(node, address.map_or_else(|| local.address(), Ok)?);
+        let own_address = match address {
+            Some(address) => address,
+            None => local.address()?,
+        };
+        members.insert(node, own_address);
     }
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
     DataDirectory::init(InitOptions { data: data.clone(), cluster, node, members, joins: false })?;
@@ -53,6 +59,7 @@ fn run(args: &ServeArgs) -> ExitResult {
     if args.own_session {
         detach_from_terminal()?;
     }
+    // Refuse wrong mount options before the node starts.
     mount_options(&args.options)?;
     let mount = args.mount.as_deref().map(|path| node_mount(args, path)).transpose()?;
     let options = NodeOptions {
@@ -73,7 +80,7 @@ fn run(args: &ServeArgs) -> ExitResult {
     run_node(options, args.tls.as_deref(), args.rewrite, mount)
 }
 
-/// The mount for `--mount`. It uses this node first, and has the node's keys.
+/// The mount for `--mount`. It uses this node first, and has the node's certificate.
 fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));

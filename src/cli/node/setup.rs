@@ -1,4 +1,5 @@
-//! `keelfs setup`
+//! `keelfs setup`: makes this machine a node or a client. [`setup::run`] does the work, and this file tells the user
+//! the result and the next step.
 
 use crate::cli::args::SetupArgs;
 use crate::cli::config;
@@ -31,7 +32,9 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     let SetupOutcome { node, is_witness, tolerance, has_undo } = outcome;
     let name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
+    // The tolerance is unknown if setup could not start the node, because there is no service for it.
     let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
+
     let role = match node {
         Some(node) if is_witness => format!("node {node}, a witness"),
         Some(node) => format!("node {node}"),
@@ -48,6 +51,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
             lines.extend(containers::hint());
         }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
+        // A cluster needs at least three voters, and an odd number is better.
         let next = match voters {
             1 | 2 | 4 | 6 => {
                 "add a machine. On the one with the CA: keelfs invite | ssh HOST keelfs setup --invitation -"
@@ -65,6 +69,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
              (scp -rp). If you move it there, give `invite` its place with --authority."
         ));
     }
+
     let voters = tolerance.as_ref().map(|tolerance| tolerance.voters);
     let may_fail = tolerance.as_ref().map(|tolerance| tolerance.may_fail);
     let object = json!({

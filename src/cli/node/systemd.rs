@@ -1,4 +1,4 @@
-//! `keelfs systemd`
+//! `keelfs systemd`: the hidden subcommands that the package's units run at boot and at shutdown, and after a failure.
 
 use crate::cli::args::SystemdCommand;
 use crate::cli::find;
