@@ -19,11 +19,11 @@ pub enum ArchiveTarget {
     StandardOutput,
     /// A pipe, or a device such as a tape.
     Stream(File),
-    File(Unfinished),
+    File(UnfinishedFile),
 }
 
 /// A file under a temporary name. It is deleted unless it is kept.
-pub struct Unfinished {
+pub struct UnfinishedFile {
     file: File,
     temporary: PathBuf,
     /// The name that the complete file gets.
@@ -60,10 +60,10 @@ impl ArchiveTarget {
                 refused("it is a disk, whose content would be lost; to overwrite it, redirect the output there")
             }
             // If the path is a symbolic link, the archive replaces the link's target, and the link stays.
-            Ok(found) if found.is_file() => Unfinished::create(path.canonicalize().context(what)?),
+            Ok(found) if found.is_file() => UnfinishedFile::create(path.canonicalize().context(what)?),
             Ok(_) => File::options().write(true).open(path).map(ArchiveTarget::Stream).context(what),
             Err(_) if path.is_symlink() => refused("it is a symbolic link that leads nowhere"),
-            Err(why) if why.kind() == ErrorKind::NotFound => Unfinished::create(path.into()),
+            Err(why) if why.kind() == ErrorKind::NotFound => UnfinishedFile::create(path.into()),
             Err(why) => Err(why).context(what),
         }
     }
@@ -79,7 +79,7 @@ impl ArchiveTarget {
     pub fn writer(&self) -> Box<dyn Write + Send + '_> {
         match self {
             ArchiveTarget::StandardOutput => Box::new(stdout()),
-            ArchiveTarget::Stream(file) | ArchiveTarget::File(Unfinished { file, .. }) => Box::new(file),
+            ArchiveTarget::Stream(file) | ArchiveTarget::File(UnfinishedFile { file, .. }) => Box::new(file),
         }
     }
 
@@ -114,7 +114,7 @@ fn is_standard_output(file: &Metadata) -> bool {
     is_same_inode && !file.file_type().is_char_device()
 }
 
-impl Unfinished {
+impl UnfinishedFile {
     fn create(path: PathBuf) -> ExitResult<ArchiveTarget> {
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
@@ -134,7 +134,7 @@ impl Unfinished {
         }
         let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&temporary).context(what)?;
         lock(&file)?;
-        Ok(ArchiveTarget::File(Unfinished { file, temporary, path, is_kept: false }))
+        Ok(ArchiveTarget::File(UnfinishedFile { file, temporary, path, is_kept: false }))
     }
 
     /// Close the file, and lock it again as a reader. A mount of an object store stores a file only at its close, and
@@ -154,7 +154,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for UnfinishedFile {
     fn drop(&mut self) {
         if !self.is_kept {
             let _ = fs::remove_file(&self.temporary);

@@ -46,6 +46,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         ))
     })?;
     let destination = ArchiveTarget::open(args.to.as_deref())?;
+    // Each kind of source below fills in the real path.
     let job = BackupJob {
         path: &TreePath::root(),
         snapshot: args.snapshot.as_deref(),

@@ -3,7 +3,7 @@
 //! The data goes to a hidden file beside the target, which then gets the target's name.
 
 use super::copier::Copier;
-use super::item::{Item, set_local};
+use super::item::{FileInfo, set_local};
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::modes;
 use crate::client::{self, ATTEMPTS, TreePath};
@@ -16,7 +16,7 @@ use std::path::Path;
 impl Copier<'_> {
     /// Copies one file, and returns its size. `item` has the attributes of `from`. A symbolic link at `to` is followed
     /// only if the user has named that path (`is_named`).
-    pub async fn download(&self, from: &TreePath, to: &Path, item: &Item, is_named: bool) -> ExitResult<u64> {
+    pub async fn download(&self, from: &TreePath, to: &Path, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
         let has_hard_links = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);

@@ -21,7 +21,7 @@ use std::path::Path;
 
 /// The attributes of a file of any kind, on this machine or in the tree, as far as `cp` needs them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item {
+pub struct FileInfo {
     pub kind: FileKind,
     /// The inode number on this machine or in the tree, wherever the file is.
     pub ino: u64,
@@ -41,17 +41,17 @@ pub enum Links {
     Keep,
 }
 
-impl From<&Attributes> for Item {
-    fn from(file: &Attributes) -> Item {
+impl From<&Attributes> for FileInfo {
+    fn from(file: &Attributes) -> FileInfo {
         let Attributes { ino, kind, size, mode, uid, gid, atime, mtime, .. } = *file;
-        Item { kind, ino: ino.0, size, mode, uid, gid, atime, mtime }
+        FileInfo { kind, ino: ino.0, size, mode, uid, gid, atime, mtime }
     }
 }
 
-impl From<&Metadata> for Item {
-    fn from(file: &Metadata) -> Item {
+impl From<&Metadata> for FileInfo {
+    fn from(file: &Metadata) -> FileInfo {
         let time = |seconds, nanos: i64| Timestamp { seconds, nanos: nanos as u32 };
-        Item {
+        FileInfo {
             kind: kind(file.file_type()),
             ino: file.ino(),
             size: file.size(),
@@ -85,27 +85,27 @@ fn metadata(path: &Path, links: Links) -> std::io::Result<Metadata> {
 
 impl Copier<'_> {
     /// The attributes of the file at `endpoint`. `None`: there is no such file.
-    pub async fn look(&self, endpoint: &Endpoint, links: Links) -> ExitResult<Option<Item>> {
+    pub async fn stat(&self, endpoint: &Endpoint, links: Links) -> ExitResult<Option<FileInfo>> {
         match endpoint {
             Endpoint::Local(path) => match metadata(path, links) {
-                Ok(found) => Ok(Some(Item::from(&found))),
+                Ok(found) => Ok(Some(FileInfo::from(&found))),
                 Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
                 Err(why) => Err(why).context(|| format!("cannot read {endpoint}")),
             },
             Endpoint::Tree(path) => {
                 let found =
                     self.tree.find(path).await.map_err(|failure| ExitError::call("read", endpoint, &failure))?;
-                Ok(found.as_ref().map(Item::from))
+                Ok(found.as_ref().map(FileInfo::from))
             }
         }
     }
 
     /// The names and attributes of a directory's entries.
-    pub async fn entries(&self, directory: &Endpoint) -> ExitResult<Vec<(Vec<u8>, Item)>> {
+    pub async fn entries(&self, directory: &Endpoint) -> ExitResult<Vec<(Vec<u8>, FileInfo)>> {
         match directory {
             Endpoint::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
             Endpoint::Tree(path) => {
-                let item = |entry: &DirEntry| (entry.name().as_bytes().to_vec(), Item::from(&entry.metadata().0));
+                let item = |entry: &DirEntry| (entry.name().as_bytes().to_vec(), FileInfo::from(&entry.metadata().0));
                 Ok(self.tree.read_dir(path).await?.iter().map(item).collect())
             }
         }
@@ -113,7 +113,7 @@ impl Copier<'_> {
 
     /// Make a directory with the mode of `like`, unless there is one. On this machine, the owner also gets all
     /// permissions, because the copy has to fill the directory.
-    pub async fn make_directory(&self, endpoint: &Endpoint, like: &Item, links: Links) -> ExitResult {
+    pub async fn make_directory(&self, endpoint: &Endpoint, like: &FileInfo, links: Links) -> ExitResult {
         let missing_owner_bits = !like.mode & 0o700;
         let is_taken = match endpoint {
             Endpoint::Local(path) => match DirBuilder::new().mode(like.mode & 0o777 | 0o700).create(path) {
@@ -131,7 +131,7 @@ impl Copier<'_> {
                 made => return Ok(made.map_err(|error| error.during("create", endpoint))?),
             },
         };
-        if is_taken && self.look(endpoint, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
+        if is_taken && self.stat(endpoint, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
             Err(ExitError::failed(format!("cannot create the directory {endpoint}: a file has this name")))
         } else {
             Ok(())
@@ -156,7 +156,7 @@ impl Copier<'_> {
         if let (Endpoint::Tree(link), Endpoint::Tree(to)) = (link, to) {
             return paths::check_not_own_target(self.tree, link, to).await;
         }
-        let Ok(Some(file @ Item { kind: FileKind::File, .. })) = self.look(to, Links::Keep).await else {
+        let Ok(Some(file @ FileInfo { kind: FileKind::File, .. })) = self.stat(to, Links::Keep).await else {
             return Ok(());
         };
         let replaced = Some(Ino(file.ino));
@@ -180,7 +180,7 @@ impl Copier<'_> {
     }
 
     /// With `--preserve`: give a copy the attributes of its source.
-    pub async fn set_attributes(&self, endpoint: &Endpoint, like: &Item) -> ExitResult {
+    pub async fn set_attributes(&self, endpoint: &Endpoint, like: &FileInfo) -> ExitResult {
         match endpoint {
             Endpoint::Local(path) => {
                 set_local(path, like).context(|| format!("cannot set the attributes of {endpoint}"))
@@ -195,7 +195,7 @@ impl Copier<'_> {
 
     /// Set the mode and the times of an inode, and its owner if the caller is root. `endpoint` is for the error
     /// message.
-    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &Item) -> ExitResult {
+    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &FileInfo) -> ExitResult {
         let is_root = rustix::process::geteuid().is_root();
         let changes = AttributeChanges {
             mode: Some(like.kept_mode()),
@@ -216,7 +216,7 @@ impl Copier<'_> {
             (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
             (Endpoint::Local(local), _) | (_, Endpoint::Local(local)) => self.is_in_tree(local).await,
         };
-        Ok(if is_same { self.look(to, Links::Follow).await?.map(|target| target.ino) } else { None })
+        Ok(if is_same { self.stat(to, Links::Follow).await?.map(|target| target.ino) } else { None })
     }
 
     /// Whether a directory of this machine belongs to a mount of this tree, and not to that of another cluster.
@@ -232,7 +232,7 @@ impl Copier<'_> {
     }
 }
 
-impl Item {
+impl FileInfo {
     /// The mode of a copy with `--preserve`. Only root keeps the owner. Another user's copy loses the set-user-ID and
     /// set-group-ID bits, because it must not run with the rights of its new owner.
     fn kept_mode(&self) -> u32 {
@@ -240,10 +240,10 @@ impl Item {
     }
 }
 
-fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, Item)>> {
+fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, FileInfo)>> {
     let entries = std::fs::read_dir(path)?.map(|entry| {
         let entry = entry?;
-        Ok((entry.file_name().as_bytes().to_vec(), Item::from(&entry.metadata()?)))
+        Ok((entry.file_name().as_bytes().to_vec(), FileInfo::from(&entry.metadata()?)))
     });
     entries.collect()
 }
@@ -259,7 +259,7 @@ fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
 }
 
 /// Set the mode and the times of a local file, and its owner if the caller is root.
-pub fn set_local(path: &Path, like: &Item) -> std::io::Result<()> {
+pub fn set_local(path: &Path, like: &FileInfo) -> std::io::Result<()> {
     if rustix::process::geteuid().is_root() {
         chown(path, Some(like.uid), Some(like.gid))?;
     }

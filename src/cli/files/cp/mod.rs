@@ -26,7 +26,7 @@ use crate::text::size;
 use copier::Copier;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use item::{Item, Links};
+use item::{FileInfo, Links};
 use serde_json::json;
 use std::collections::HashMap;
 
@@ -40,7 +40,7 @@ struct CopyTask {
     from: Endpoint,
     to: Endpoint,
     /// The attributes of `from`.
-    item: Item,
+    item: FileInfo,
     /// `to` was given as an argument. Only then is a symbolic link at `to` followed: any other link may come from this
     /// copy.
     is_named: bool,
@@ -50,7 +50,7 @@ struct CopyTask {
 }
 
 /// The result of a [`CopyTask`].
-enum Done {
+enum TaskOutcome {
     File { bytes: u64 },
     Directory { entries: Vec<CopyTask> },
 }
@@ -64,7 +64,7 @@ struct Copied {
     errors: Vec<ExitError>,
     /// With `--preserve`: the copied directories, parents first. Their attributes are set at the end, because each new
     /// entry changes the time of its directory.
-    unfinished_directories: Vec<(Endpoint, Item)>,
+    unfinished_directories: Vec<(Endpoint, FileInfo)>,
 }
 
 /// `keelfs cp`
@@ -131,7 +131,7 @@ fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
 impl Copier<'_> {
     async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> ExitResult {
         // The sources go into the target if that is a directory. Otherwise the only source gets the target's name.
-        let into_directory = match self.look(&target.endpoint, Links::Follow).await? {
+        let into_directory = match self.stat(&target.endpoint, Links::Follow).await? {
             Some(found) if found.kind == FileKind::Directory => true,
             Some(_) if target.is_directory || sources.len() > 1 => {
                 return Err(ExitError::failed(format!("cannot copy to {}: not a directory", target.endpoint)));
@@ -185,7 +185,7 @@ impl Copier<'_> {
             (Endpoint::Tree(path), _) => Endpoint::Tree(paths::followed_above(self.tree, "copy", path).await?),
             (local, _) => local.clone(),
         };
-        let found = self.look(&from, links).await?;
+        let found = self.stat(&from, links).await?;
         let mut item =
             found.ok_or_else(|| ExitError::new(Exit::NotFound, format!("cannot copy {from}: no such file")))?;
         match item.kind {
@@ -226,11 +226,11 @@ impl Copier<'_> {
             }
             let Some((task, result)) = running.next().await else { return Ok(()) };
             match result {
-                Ok(Done::File { bytes }) => {
+                Ok(TaskOutcome::File { bytes }) => {
                     copied.files += 1;
                     copied.bytes += bytes;
                 }
-                Ok(Done::Directory { entries }) => {
+                Ok(TaskOutcome::Directory { entries }) => {
                     copied.directories += 1;
                     if self.preserve {
                         copied.unfinished_directories.push((task.to, task.item));
@@ -251,7 +251,7 @@ impl Copier<'_> {
         }
     }
 
-    async fn copy(&self, task: &CopyTask) -> ExitResult<Done> {
+    async fn copy(&self, task: &CopyTask) -> ExitResult<TaskOutcome> {
         let CopyTask { from, to, item, is_named, top_target_ino } = task;
         match item.kind {
             FileKind::Directory => {
@@ -262,19 +262,19 @@ impl Copier<'_> {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
                 let entries = self.entries(from).await?.into_iter();
-                let task_for_entry = |(name, item): (Vec<u8>, Item)| CopyTask {
+                let task_for_entry = |(name, item): (Vec<u8>, FileInfo)| CopyTask {
                     from: from.entry(&name),
                     to: to.entry(&name),
                     item,
                     is_named: false,
                     top_target_ino: *top_target_ino,
                 };
-                Ok(Done::Directory { entries: entries.map(task_for_entry).collect() })
+                Ok(TaskOutcome::Directory { entries: entries.map(task_for_entry).collect() })
             }
-            FileKind::File => Ok(Done::File { bytes: self.copy_file(from, to, item, *is_named).await? }),
+            FileKind::File => Ok(TaskOutcome::File { bytes: self.copy_file(from, to, item, *is_named).await? }),
             FileKind::Symlink if self.recursive => {
                 self.copy_link(from, to).await?;
-                Ok(Done::File { bytes: 0 })
+                Ok(TaskOutcome::File { bytes: 0 })
             }
             kind => {
                 let kind = super::stat::kind(kind);
@@ -284,7 +284,7 @@ impl Copier<'_> {
     }
 
     /// Copies a regular file, and returns its size.
-    async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &Item, is_named: bool) -> ExitResult<u64> {
+    async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
         let to = match (from, to) {
             (Endpoint::Tree(from), Endpoint::Local(to)) => return self.download(from, to, item, is_named).await,
             (_, Endpoint::Tree(to)) => to,

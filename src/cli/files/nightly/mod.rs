@@ -1,14 +1,14 @@
 //! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of
 //! systemd.
 //!
-//! `keelfs nightly on DIR` saves the [`settings`] and starts the timer, which runs `keelfs nightly run` ([`round`]).
+//! `keelfs nightly on DIR` saves the [`settings`] and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
 //!
 //! Only the directory says which backups exist. A run holds a lock in the cluster, so machines with the same directory
 //! share the work. The cluster also keeps a [record] of each machine's backups, for `keelfs status`. A full cluster
 //! stores the record in its reserve.
 
 mod report;
-mod round;
+mod run;
 mod settings;
 
 pub use settings::{NightlyHealth, health};
@@ -41,7 +41,7 @@ pub async fn run(subcommand: NightlyCommand, output: Output) -> ExitResult {
         NightlyCommand::On(args) => turn_on(args, output).await,
         NightlyCommand::Off { machine: None } => turn_off(output).await,
         NightlyCommand::Off { machine: Some(machine) } => forget_machine(&machine, output).await,
-        NightlyCommand::Run(args) => Box::pin(round::run(&args, output)).await,
+        NightlyCommand::Run(args) => Box::pin(run::run(&args, output)).await,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The results of `keelfs bench` as a bar chart in SVG: a row for each operation, with a bar for each directory.
 
-use super::report::{Figure, Report, number};
+use super::report::{OperationRates, Report, number};
 use std::fmt::Write;
 
 const WIDTH: f64 = 900.0;
@@ -24,8 +24,8 @@ pub fn svg(report: &Report) -> String {
     );
     draw_legend(&mut svg, &report.directories);
     draw_scale(&mut svg, height);
-    for (row, figure) in report.operations.iter().enumerate() {
-        draw_row(&mut svg, figure, HEAD_HEIGHT + row_height * row as f64);
+    for (row, operation) in report.operations.iter().enumerate() {
+        draw_row(&mut svg, operation, HEAD_HEIGHT + row_height * row as f64);
     }
     svg + "</svg>\n"
 }
@@ -50,9 +50,9 @@ fn draw_scale(svg: &mut String, chart_height: f64) {
 }
 
 /// Draws the name and the bars of one operation.
-fn draw_row(svg: &mut String, figure: &Figure, top: f64) {
-    text(svg, BARS_LEFT - 8.0, top + 13.0, "end", figure.name);
-    for (bar, &rate) in figure.per_second.iter().enumerate() {
+fn draw_row(svg: &mut String, operation: &OperationRates, top: f64) {
+    text(svg, BARS_LEFT - 8.0, top + 13.0, "end", operation.name);
+    for (bar, &rate) in operation.per_second.iter().enumerate() {
         let y = top + BAR_HEIGHT * bar as f64;
         // Even a rate below 1 gets a visible bar.
         let length = BARS_WIDTH * rate.log10().clamp(0.02, DECADES) / DECADES;
@@ -62,7 +62,7 @@ fn draw_row(svg: &mut String, figure: &Figure, top: f64) {
             svg,
             "<rect x=\"{BARS_LEFT}\" y=\"{y}\" width=\"{length:.1}\" height=\"{height}\" fill=\"{color}\"/>"
         );
-        let label = format!("{} {}/s", number(rate), figure.unit);
+        let label = format!("{} {}/s", number(rate), operation.unit);
         text(svg, BARS_LEFT + length + 6.0, y + 12.0, "start", &label);
     }
 }
@@ -95,10 +95,10 @@ mod tests {
 
     #[test]
     fn names_of_directories_stay_text_in_the_chart() {
-        let figure = Figure { name: "lstat", unit: "files", per_second: vec![10.0, 100_000.0] };
+        let operation = OperationRates { name: "lstat", unit: "files", per_second: vec![10.0, 100_000.0] };
         let machine = Hardware { floor: None, disk_sync_ms: None, round_trip_ms: Default::default() };
         let directories = vec!["<script>&\"'".into(), "b".into()];
-        let svg = svg(&Report { directories, operations: vec![figure], machine });
+        let svg = svg(&Report { directories, operations: vec![operation], machine });
         assert!(svg.contains("&lt;script&gt;&amp;&quot;&#39;") && !svg.contains("<script"), "{svg}");
     }
 }

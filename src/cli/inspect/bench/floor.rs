@@ -4,7 +4,7 @@
 //! followers, all write and sync them, and the leader responds when a majority has done so. The client and each node
 //! are one thread that does nothing else. Each response is one byte.
 
-use super::operations::{FILE_BYTES, Time};
+use super::operations::{FILE_BYTES, TimeLimit};
 use rustix::event::{PollFd, PollFlags, poll};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The mean time of a change, with the files of all nodes in this directory.
-pub fn measure(directory: &Path, nodes: usize, time: &Time) -> io::Result<Duration> {
+pub fn measure(directory: &Path, nodes: usize, time: &TimeLimit) -> io::Result<Duration> {
     // If one thread fails, its connections close, and all others end.
     std::thread::scope(|threads| {
         let mut followers = Vec::new();

@@ -16,8 +16,8 @@ use crate::machine::console::Progress;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::net::NodeId;
 use crate::node::signals::Signals;
-use operations::{OPERATIONS, Time, WorkDirectory};
-use report::{DISK, Figure, Floor, Hardware, Report};
+use operations::{OPERATIONS, TimeLimit, WorkDirectory};
+use report::{DISK, Floor, Hardware, OperationRates, Report};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,31 +73,31 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
 }
 
 /// Runs each operation in each directory, for `duration` each.
-fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<Figure>> {
+fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<OperationRates>> {
     let works: Vec<WorkDirectory> =
         directories.iter().map(|directory| WorkDirectory::new(directory)).collect::<ExitResult<_>>()?;
     let mut progress = Progress::new();
-    let mut figures = Vec::new();
+    let mut results = Vec::new();
     for (number, operation) in OPERATIONS.iter().enumerate() {
         progress.show(&format!("{} of {}: {}", number + 1, OPERATIONS.len(), operation.name));
         let mut per_second = Vec::new();
         for (work, directory) in works.iter().zip(directories) {
             let started = Instant::now();
-            let time = Time { end: Instant::now() + duration, is_stopped };
+            let time = TimeLimit { end: Instant::now() + duration, is_stopped };
             let amount = (operation.run)(work, &time);
             let amount = amount.context(|| format!("cannot {} in {}", operation.name, directory.display()))?;
             per_second.push(amount as f64 / started.elapsed().as_secs_f64());
             if is_stopped.load(Ordering::Relaxed) {
-                return Ok(figures);
+                return Ok(results);
             }
         }
-        figures.push(Figure { name: operation.name, unit: operation.unit, per_second });
+        results.push(OperationRates { name: operation.name, unit: operation.unit, per_second });
     }
-    Ok(figures)
+    Ok(results)
 }
 
 fn measure_floor(nodes: usize, duration: Duration, is_stopped: &AtomicBool) -> Option<Floor> {
-    let time = Time { end: Instant::now() + duration, is_stopped };
+    let time = TimeLimit { end: Instant::now() + duration, is_stopped };
     let per_change = floor::measure(Path::new(DISK), nodes, &time).ok()?;
     Some(Floor { nodes, ms: per_change.as_secs_f64() * 1000.0 })
 }

@@ -22,7 +22,7 @@ pub struct Operation {
     pub name: &'static str,
     /// What `run` counts.
     pub unit: &'static str,
-    pub run: fn(&WorkDirectory, &Time) -> io::Result<usize>,
+    pub run: fn(&WorkDirectory, &TimeLimit) -> io::Result<usize>,
 }
 
 /// Later operations use the files of earlier ones.
@@ -62,12 +62,12 @@ pub const OPERATIONS: [Operation; 16] = [
 ];
 
 /// How long an operation may run.
-pub struct Time<'t> {
+pub struct TimeLimit<'t> {
     pub end: Instant,
     pub is_stopped: &'t AtomicBool,
 }
 
-impl Time<'_> {
+impl TimeLimit<'_> {
     fn remains(&self) -> bool {
         Instant::now() < self.end && !self.is_stopped.load(Ordering::Relaxed)
     }
@@ -101,7 +101,7 @@ impl WorkDirectory {
 
     /// Calls `step` for each of the files. This ignores the end of `time`, because later operations expect that all
     /// files were handled.
-    fn each_file(&self, time: &Time, step: impl Fn(PathBuf) -> io::Result<()>) -> io::Result<usize> {
+    fn each_file(&self, time: &TimeLimit, step: impl Fn(PathBuf) -> io::Result<()>) -> io::Result<usize> {
         for number in 0..FILES {
             if time.is_stopped.load(Ordering::Relaxed) {
                 break;
@@ -125,7 +125,7 @@ impl Drop for WorkDirectory {
     }
 }
 
-fn list(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn list(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut listed = 0;
     time.repeat(|_| {
         for entry in fs::read_dir(&work.path)? {
@@ -137,18 +137,18 @@ fn list(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     Ok(listed)
 }
 
-fn fstat(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn fstat(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let file = File::open(work.file(0))?;
     time.repeat(|_| file.metadata())
 }
 
-fn read(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn read(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let file = File::open(work.file(0))?;
     let mut buffer = [0; FILE_BYTES];
     time.repeat(|_| file.read_exact_at(&mut buffer, 0))
 }
 
-fn lock(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn lock(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let file = File::open(work.file(0))?;
     time.repeat(|_| {
         flock(&file, FlockOperation::LockExclusive)?;
@@ -156,7 +156,7 @@ fn lock(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     })
 }
 
-fn rename(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn rename(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let names = [work.file(0), work.path.join("renamed")];
     let steps = time.repeat(|step| fs::rename(&names[step % 2], &names[(step + 1) % 2]))?;
     // Later operations expect the file under its first name.
@@ -166,7 +166,7 @@ fn rename(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     Ok(steps)
 }
 
-fn write_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn write_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut file = File::create_new(work.path.join("large"))?;
     let mebibyte = vec![7; 1 << 20];
     let mut written = 0;
@@ -178,7 +178,7 @@ fn write_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     Ok(written)
 }
 
-fn read_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn read_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut buffer = vec![0; 1 << 20];
     let mut file = File::open(work.path.join("large"))?;
     time.repeat(|_| match file.read_exact(&mut buffer) {
@@ -191,7 +191,7 @@ fn read_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
 }
 
 /// Creates directories of ten files each, and sets the time and the mode of each file, as tar does.
-fn unpack(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn unpack(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let files = time.repeat(|step| {
         let directory = work.path.join(format!("tree{}", step / 10));
         if step % 10 == 0 {
@@ -206,7 +206,7 @@ fn unpack(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     Ok(files)
 }
 
-fn append(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn append(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let open = || OpenOptions::new().append(true).create(true).open(work.path.join("log"));
     let lines = time.repeat(|_| open()?.write_all(b"a line\n"))?;
     open()?.sync_data()?;
@@ -214,7 +214,7 @@ fn append(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
 }
 
 /// Imitates a commit of SQLite with a rollback journal: three pages go to the journal, and then to the database.
-fn commit(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
+fn commit(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let database = File::create_new(work.path.join("database"))?;
     let journal = work.path.join("journal");
     time.repeat(|_| {

@@ -14,13 +14,13 @@ pub const DISK: &str = "/var/tmp";
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub directories: Vec<String>,
-    pub operations: Vec<Figure>,
+    pub operations: Vec<OperationRates>,
     pub machine: Hardware,
 }
 
 /// The result of one operation.
 #[derive(Debug, Serialize)]
-pub struct Figure {
+pub struct OperationRates {
     pub name: &'static str,
     /// What is counted.
     pub unit: &'static str,
@@ -51,9 +51,9 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     // Without a second directory, its column has only dashes, and is left out.
     let heads =
         [0, 1].map(|column| directories.get(column).map_or("-".into(), |path| for_stdout(path.as_os_str().as_bytes())));
-    let rows = report.operations.iter().map(|figure| {
-        let rate = |column: usize| figure.per_second.get(column).map_or("-".into(), |rate| number(*rate));
-        [figure.name.to_string(), format!("{}/s", figure.unit), rate(0), rate(1)]
+    let rows = report.operations.iter().map(|operation| {
+        let rate = |column: usize| operation.per_second.get(column).map_or("-".into(), |rate| number(*rate));
+        [operation.name.to_string(), format!("{}/s", operation.unit), rate(0), rate(1)]
     });
     let table = columns(["OPERATION", "", &heads[0], &heads[1]], rows.collect());
 
@@ -67,7 +67,7 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     if !report.machine.round_trip_ms.is_empty() {
         lines.push("A change waits for at least one sync and two requests in sequence.".into());
     }
-    let change = report.operations.iter().find(|figure| figure.name == DURABLE_CHANGE);
+    let change = report.operations.iter().find(|operation| operation.name == DURABLE_CHANGE);
     if let (Some(Floor { nodes, ms }), Some(change)) = (&report.machine.floor, change) {
         let taken = 1000.0 / change.per_second[0];
         let unit = if *nodes == 1 { "node" } else { "nodes" };

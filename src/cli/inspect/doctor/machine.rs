@@ -40,7 +40,7 @@ pub fn disk_space(data: &Path) -> Finding {
         return check.bad(found, "find the programs that keep so many files there, with `du --inodes -x`");
     }
     let found = format!("{} free for {}", size(free), data.display());
-    check.judge(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
+    check.good_if(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
 }
 
 /// The time of a sync in the data directory, with a file that has no name.
@@ -57,7 +57,7 @@ pub fn disk_sync(data: &Path) -> Finding {
     };
     let median = times[times.len() / 2];
     let found = format!("{:.1} ms for a disk sync in {}", median.as_secs_f64() * 1e3, data.display());
-    check.judge(
+    check.good_if(
         median <= SYNC_MAX,
         found,
         "every change waits for this: use a faster disk, or one that other programs do not load",
@@ -94,7 +94,7 @@ pub fn open_files(data: &Path) -> Finding {
     let advice = format!(
         "it needs {OPEN_FILES_WANTED}: set LimitNOFILE=524288 in its service, or raise `ulimit -Hn`, and start it again"
     );
-    Check::OpenFiles.judge(limit >= OPEN_FILES_WANTED, found, &advice)
+    Check::OpenFiles.good_if(limit >= OPEN_FILES_WANTED, found, &advice)
 }
 
 fn open_files_limit(pid: u32) -> Option<u64> {
@@ -158,5 +158,5 @@ pub fn memory() -> Finding {
     let found = format!("{} of {} are in use", size(limit.used), size(limit.bytes));
     let was_close = false;
     let is_close = limit.is_close(was_close);
-    Check::Memory.judge(!is_close, found, "end other programs, or give the machine more memory")
+    Check::Memory.good_if(!is_close, found, "end other programs, or give the machine more memory")
 }

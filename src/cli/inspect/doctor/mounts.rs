@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 const CHECK: Check = Check::Mounts;
 
 /// A mount as the node's settings or `/etc/fstab` ask for it.
-struct Wanted {
+struct WantedMount {
     /// The file that asks for the mount.
     file: String,
     /// The directory of the tree that the mount should show. `None`: there is nothing to compare, as for the node's
@@ -45,7 +45,7 @@ struct Wanted {
 /// Checks each mount that exists or should exist.
 pub fn check(local: &Local) -> Vec<Finding> {
     let existing = table::mounts().into_iter().filter(|mount| mount.is_ours());
-    let mut mounts: BTreeMap<PathBuf, Option<Wanted>> = existing.map(|mount| (mount.path, None)).collect();
+    let mut mounts: BTreeMap<PathBuf, Option<WantedMount>> = existing.map(|mount| (mount.path, None)).collect();
     for (path, wanted) in of_fstab().into_iter().chain(of_node(local)) {
         mounts.insert(points::absolute(&path).unwrap_or(path), Some(wanted));
     }
@@ -69,7 +69,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
 }
 
 /// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.
-fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
+fn of_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     let (file, settings) = local.settings_of_node()?;
     let directory = DataDirectory::open(&settings.data).ok()?;
     if directory.removed {
@@ -77,7 +77,7 @@ fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
     }
     let has_unit = local.settings_of_package().is_some() && manager::has_node_unit();
     let command = if has_unit { "systemctl restart keelfs".into() } else { local.start_command() };
-    let wanted = Wanted {
+    let wanted = WantedMount {
         file: file.display().to_string(),
         directory: None,
         options: settings.options.join(","),
@@ -137,7 +137,7 @@ fn check_listed_units() -> Option<Finding> {
 }
 
 /// The mounts that `/etc/fstab` asks for. A mount on demand counts only while it is mounted.
-fn of_fstab() -> Vec<(PathBuf, Wanted)> {
+fn of_fstab() -> Vec<(PathBuf, WantedMount)> {
     let mut all = Vec::new();
     for line in fstab::lines() {
         let is_on_demand = line.has("noauto") || line.has("x-systemd.automount");
@@ -147,7 +147,7 @@ fn of_fstab() -> Vec<(PathBuf, Wanted)> {
         let mount = if manager::has_systemd() { "systemctl daemon-reload && systemctl restart" } else { "mount" };
         let command = format!("{mount} {}", shell_word(&line.target));
         let directory = line.export().ok().map(|export| export.path);
-        let wanted = Wanted {
+        let wanted = WantedMount {
             file: FSTAB.into(),
             directory,
             options: line.options,
@@ -161,9 +161,9 @@ fn of_fstab() -> Vec<(PathBuf, Wanted)> {
 }
 
 /// Checks one mount. `wanted` is `None` if no file asks for it.
-fn check_mount(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Finding {
+fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) -> Finding {
     let shown = shell_word(path);
-    if let Some(Wanted { file, options, command, .. }) = wanted {
+    if let Some(WantedMount { file, options, command, .. }) = wanted {
         if let Err(why) = check_options(options) {
             return CHECK.bad(format!("the next mount of {shown} will fail: {why}"), format!("correct {file}"));
         }
@@ -201,7 +201,7 @@ fn check_mount(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> Find
 
 /// The advice for a mount that does not respond. It ends the mount's process, because after a lazy unmount alone, the
 /// programs would go on waiting in the detached mount.
-fn remedy_for_silence(path: &Path, wanted: Option<&Wanted>, servers: &[Daemon]) -> String {
+fn remedy_for_silence(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) -> String {
     let server =
         table::mounted_at(path).and_then(|mount| servers.iter().find(|server| is_served_by(&mount, server.pid)));
     let end_it = match server {
@@ -255,7 +255,7 @@ fn check_options(options: &str) -> ExitResult {
 
 /// Describes how the mount at `path` differs from a new one. `processes` are those that serve this path. A mount keeps
 /// its program and its options through upgrades and restarts of the node.
-fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&Wanted>) -> Option<String> {
+fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&WantedMount>) -> Option<String> {
     let mut last_difference = None;
     for process in processes {
         match difference_of(process, path, wanted) {
@@ -268,11 +268,11 @@ fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&Wanted>) -> Op
 }
 
 /// How one process differs from what is wanted. `None`: it does not differ, or that cannot be determined.
-fn difference_of(process: &Daemon, path: &Path, wanted: Option<&Wanted>) -> Option<String> {
+fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) -> Option<String> {
     if process.is_outdated() {
         return Some("is served by another release than the installed one".into());
     }
-    let Wanted { file, directory, options, is_of_node, .. } = wanted?;
+    let WantedMount { file, directory, options, is_of_node, .. } = wanted?;
 
     // In the arguments of the process, the nodes and the directory come right after this flag.
     let export: Export = process.option("--own-session")?.to_str()?.parse().ok()?;

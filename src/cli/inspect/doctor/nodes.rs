@@ -170,7 +170,7 @@ pub fn round_trips(probes: &[Probe]) -> Option<Finding> {
     let (probe, status) = responding(probes).max_by_key(|(probe, _)| probe.round_trip)?;
     let found = format!("{:.1} ms to node {}, the farthest", probe.round_trip.as_secs_f64() * 1e3, status.node);
     let advice = "every change waits for several round trips: use nodes in one place, or a better network";
-    Some(Check::RoundTrips.judge(probe.round_trip <= ROUND_TRIP_MAX, found, advice))
+    Some(Check::RoundTrips.good_if(probe.round_trip <= ROUND_TRIP_MAX, found, advice))
 }
 
 pub fn versions(probes: &[Probe]) -> Option<Finding> {
@@ -180,7 +180,7 @@ pub fn versions(probes: &[Probe]) -> Option<Finding> {
     }
     let found: Vec<_> = versions.iter().map(|(version, which)| format!("{version} on {}", nodes(which))).collect();
     let advice = "complete the upgrade: some features wait until all nodes run the same release";
-    (!found.is_empty()).then(|| Check::Versions.judge(found.len() == 1, found.join(", "), advice))
+    (!found.is_empty()).then(|| Check::Versions.good_if(found.len() == 1, found.join(", "), advice))
 }
 
 fn nodes(which: &BTreeSet<NodeId>) -> String {

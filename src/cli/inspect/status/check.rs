@@ -4,8 +4,8 @@
 //! that differs from the last message. `--wait` repeats the check until all nodes are ready. A cluster that does not
 //! answer is a verdict too, and no error: monitoring needs a result most when everything hangs.
 
-use super::message::{self, Item};
-use super::news::Memory;
+use super::message::{self, ProblemText};
+use super::news::CheckHistory;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, duration};
@@ -30,7 +30,7 @@ struct Verdict {
     problems: Vec<Problem>,
     /// The text of each problem, in the order of `problems`.
     #[serde(skip)]
-    items: Vec<Item>,
+    items: Vec<ProblemText>,
     /// What `--wait` waits for: all nodes are known to be ready, and have their mounts.
     #[serde(skip)]
     are_all_ready: bool,
@@ -66,7 +66,7 @@ impl Verdict {
         Verdict {
             state: State::Unavailable,
             summary: "unavailable; no answer from the cluster".into(),
-            items: vec![Item { what: problem.what.replace('\n', "; "), advice: problem.advice.clone() }],
+            items: vec![ProblemText { what: problem.what.replace('\n', "; "), advice: problem.advice.clone() }],
             problems: vec![problem],
             are_all_ready: false,
         }
@@ -78,17 +78,17 @@ impl Verdict {
 
     /// Prints the short form for `--news`. `order` has the positions of the problems, the newest first.
     fn print_news(&self, order: &[usize], output: Output) -> ExitResult {
-        let items: Vec<&Item> = order.iter().map(|position| &self.items[*position]).collect();
+        let items: Vec<&ProblemText> = order.iter().map(|position| &self.items[*position]).collect();
         output.show(self, || message::short(self.state, &self.summary, &items))
     }
 }
 
-fn item(overview: &Overview, problem: &Problem) -> Item {
+fn item(overview: &Overview, problem: &Problem) -> ProblemText {
     let what = match problem.node.and_then(|node| overview.report(node)) {
         Some(node) => format!("{}: {}", node.label(), problem.what),
         None => problem.what.clone(),
     };
-    Item { what, advice: problem.advice.clone() }
+    ProblemText { what, advice: problem.advice.clone() }
 }
 
 /// `--check`. Exits as monitoring plugins do: with 1 ([`Exit::Failed`]) for a warning, and with 2 ([`Exit::Usage`]) for
@@ -114,22 +114,22 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
 
     // If the file cannot be read or written, the verdict is printed in any case, so that the error does not hide it.
     let deadline = begun + remote.timeout;
-    let mut memory = match use_file(&file, deadline, Memory::load) {
-        Ok(memory) => memory,
+    let mut history = match use_file(&file, deadline, CheckHistory::load) {
+        Ok(history) => history,
         Err(why) => {
-            let order = Memory::default().newest_first(&verdict.problems);
+            let order = CheckHistory::default().newest_first(&verdict.problems);
             verdict.print_news(&order, output)?;
             return Err(why);
         }
     };
-    let order = memory.newest_first(&verdict.problems);
-    let has_news = memory.observe(verdict.state, &verdict.problems, after);
+    let order = history.newest_first(&verdict.problems);
+    let has_news = history.observe(verdict.state, &verdict.problems, after);
     if has_news {
         verdict.print_news(&order, output)?;
     }
 
-    let state = memory.state;
-    let saved = use_file(&file, deadline, move |file| memory.save(file));
+    let state = history.state;
+    let saved = use_file(&file, deadline, move |file| history.save(file));
     if saved.is_err() && !has_news {
         verdict.print_news(&order, output)?;
     }
@@ -171,7 +171,7 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
             return Err(ExitError::new(Exit::Unavailable, why));
         }
         if !verdict.are_all_ready && !has_told_why {
-            let lines: Vec<String> = verdict.items.iter().map(Item::line).collect();
+            let lines: Vec<String> = verdict.items.iter().map(ProblemText::line).collect();
             warn(&format!("waiting for all nodes to be ready:\n{}", lines.join("\n")));
             has_told_why = true;
         }

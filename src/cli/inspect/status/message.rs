@@ -21,13 +21,13 @@ const PART_BYTES_MAX: usize = 700;
 const SEE_STATUS: &str = "see `keelfs status`";
 
 /// The text of a problem.
-pub struct Item {
+pub struct ProblemText {
     /// What is wrong, with the name of the problem's node.
     pub what: String,
     pub advice: String,
 }
 
-impl Item {
+impl ProblemText {
     pub fn line(&self) -> String {
         escaped(&format!("{}; {}", self.what, self.advice))
     }
@@ -40,13 +40,13 @@ impl Item {
 }
 
 /// The message with all items in full.
-pub fn complete(state: State, summary: &str, items: &[&Item]) -> String {
+pub fn complete(state: State, summary: &str, items: &[&ProblemText]) -> String {
     let lines = items.iter().map(|item| item.line()).collect();
     compose(state, escaped(summary), lines)
 }
 
 /// The message in at most [`NEWS_BYTES_MAX`] bytes, with as many of the first items as fit.
-pub fn short(state: State, summary: &str, items: &[&Item]) -> String {
+pub fn short(state: State, summary: &str, items: &[&ProblemText]) -> String {
     // Space for the verdict, and for the line that counts the other items.
     const FRAME_BYTES: usize = 100;
     let summary = cut(escaped(summary));
@@ -90,8 +90,8 @@ fn cut(mut text: String) -> String {
 mod tests {
     use super::*;
 
-    fn item(what: &str, advice: &str) -> Item {
-        Item { what: what.into(), advice: advice.into() }
+    fn item(what: &str, advice: &str) -> ProblemText {
+        ProblemText { what: what.into(), advice: advice.into() }
     }
 
     #[test]
@@ -111,7 +111,7 @@ mod tests {
             let long = "é".repeat(length);
             let first = item(&format!("first {long}"), &format!("run `{long}`"));
             let other = item(&long, "wait");
-            let items: Vec<&Item> = [&first].into_iter().chain([&other; 1000]).collect();
+            let items: Vec<&ProblemText> = [&first].into_iter().chain([&other; 1000]).collect();
             let message = short(State::Attention, &long, &items);
             assert!(message.len() <= NEWS_BYTES_MAX, "{length}: {}", message.len());
             assert!(message.starts_with("needs attention; first é") && message.contains(" more: see"), "{message}");

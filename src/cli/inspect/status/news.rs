@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What the file of `--news` remembers of the earlier checks. It is stored as JSON, so a new field needs a default.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Memory {
+pub struct CheckHistory {
     /// The verdict of the last message.
     pub state: State,
     /// The problems of the last message, each by its [key](keys).
@@ -29,17 +29,17 @@ pub struct Memory {
     silent_checks: u32,
 }
 
-impl Memory {
+impl CheckHistory {
     /// A missing or empty file means no earlier checks. Any file with other content is refused, so that it is not
     /// overwritten.
-    pub fn load(file: &Path) -> ExitResult<Memory> {
-        let Ok(found) = fs::metadata(file) else { return Ok(Memory::default()) };
+    pub fn load(file: &Path) -> ExitResult<CheckHistory> {
+        let Ok(found) = fs::metadata(file) else { return Ok(CheckHistory::default()) };
         let foreign = ExitError::usage(format!("{} is not a file of --news: name a new file", file.display()));
         if !found.is_file() || found.len() > FILE_BYTES_MAX {
             return Err(foreign);
         }
         let bytes = fs::read(file).context(|| format!("cannot read {}", file.display()))?;
-        if bytes.is_empty() { Ok(Memory::default()) } else { serde_json::from_slice(&bytes).or(Err(foreign)) }
+        if bytes.is_empty() { Ok(CheckHistory::default()) } else { serde_json::from_slice(&bytes).or(Err(foreign)) }
     }
 
     pub fn save(&self, file: &Path) -> ExitResult {
@@ -74,7 +74,7 @@ impl Memory {
         let is_reminder = !self.told.is_disjoint(&present) && self.silent_checks >= REMINDER_CHECKS;
         let has_news = is_reminder || self.differences.values().any(|checks| *checks >= checks_min);
         if has_news {
-            *self = Memory { state, told: present, ..Memory::default() };
+            *self = CheckHistory { state, told: present, ..CheckHistory::default() };
         }
         has_news
     }
@@ -129,22 +129,22 @@ mod tests {
     /// Each word is a check, each digit a node that is down, and `c` a fault of node 1 with another name. Returns the
     /// numbers of the checks with news.
     fn messages(checks: &str) -> Vec<usize> {
-        let mut memory = Memory::default();
+        let mut history = CheckHistory::default();
         let fault = |name, node: u32| Problem { node: Some(node.into()), ..Problem::warning(name, "", "") };
         let down =
             |node: char| if node == 'c' { Some(fault("cut", 1)) } else { Some(fault("down", node.to_digit(10)?)) };
         let mut has_news =
-            |nodes: &str| memory.observe(State::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
+            |nodes: &str| history.observe(State::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
         checks.split(' ').zip(1..).filter(|(nodes, _)| has_news(nodes)).map(|(_, number)| number).collect()
     }
 
     #[test]
     fn the_problem_that_causes_a_message_comes_first() {
         let [old, passing, new] = ["old", "passing", "new"].map(|name| Problem::warning(name, "", ""));
-        let mut memory = Memory::default();
-        assert!(memory.observe(State::Attention, std::slice::from_ref(&old), 1));
-        assert!(!memory.observe(State::Attention, &[old.clone(), new.clone()], 2));
-        assert_eq!(memory.newest_first(&[old, passing, new, Problem::notice("notice", "", "")]), [2, 1, 0, 3]);
+        let mut history = CheckHistory::default();
+        assert!(history.observe(State::Attention, std::slice::from_ref(&old), 1));
+        assert!(!history.observe(State::Attention, &[old.clone(), new.clone()], 2));
+        assert_eq!(history.newest_first(&[old, passing, new, Problem::notice("notice", "", "")]), [2, 1, 0, 3]);
     }
 
     #[test]

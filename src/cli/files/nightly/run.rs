@@ -31,7 +31,7 @@ use uuid::Uuid;
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What a run has done.
-struct RoundOutcome {
+struct RunOutcome {
     /// The newest archive in the directory.
     newest: PathBuf,
     /// This run has made that archive. If not, no backup was due.
@@ -57,7 +57,7 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     {
         report_to(&remote, &plan, |record| record.has_failed = true).await;
     }
-    let RoundOutcome { newest, is_own, deleted } = done?;
+    let RunOutcome { newest, is_own, deleted } = done?;
     recorded?;
     output.show(&json!({ "archive": newest.to_string_lossy(), "made": is_own, "deleted": deleted }), || {
         match (is_own, deleted) {
@@ -70,7 +70,7 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
 }
 
 /// Makes the backup while this machine holds the lock.
-async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -> ExitResult<RoundOutcome> {
+async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -> ExitResult<RunOutcome> {
     // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting.
     if Series::open(&plan.directory).is_err() {
         settings::mount_missing(&plan.directory)?;
@@ -79,7 +79,7 @@ async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -
     let remote = find::cluster(&args.remote)?;
     let work = async |tree: &Client| {
         let lock = tree.lock_root(LOCK_WAIT).await?;
-        let done = Round { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
+        let done = LockedRun { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
         lock.unlock().await;
         // The result is wrapped. As an error of the tree, a full directory would get the advice for a full cluster.
         Ok(done)
@@ -88,15 +88,15 @@ async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -
 }
 
 /// A run that holds the lock.
-struct Round<'a> {
+struct LockedRun<'a> {
     remote: &'a Remote,
     plan: &'a Plan,
     tree: &'a Client,
     lock: &'a Lock,
 }
 
-impl Round<'_> {
-    async fn run(&self, last_run: &mut LastRun, args: &NightlyRunArgs) -> ExitResult<RoundOutcome> {
+impl LockedRun<'_> {
+    async fn run(&self, last_run: &mut LastRun, args: &NightlyRunArgs) -> ExitResult<RunOutcome> {
         let mut series = Series::open(&self.plan.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
@@ -106,7 +106,7 @@ impl Round<'_> {
             && self.can_skip_after(newest, last_run, cluster, &path)
         {
             report(self.tree, self.plan, |record| note_success(record, newest)).await;
-            return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
+            return Ok(RunOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
 
         for file in &series.unfinished {
@@ -122,7 +122,7 @@ impl Round<'_> {
 
         series.archives.push(new.clone());
         let deleted = self.prune(&series)?;
-        Ok(RoundOutcome { newest: new.path, is_own: true, deleted })
+        Ok(RunOutcome { newest: new.path, is_own: true, deleted })
     }
 
     /// Whether `newest` makes this run needless: it is a recent backup of `path` in `cluster`, and is not the archive
