@@ -150,7 +150,7 @@ impl Adapter {
     }
 
     fn call(&self, request: &Request) -> Call {
-        self.mounted.kernel.places().note_request(request.pid(), wire::node(request));
+        self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
         if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
         {

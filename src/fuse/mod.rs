@@ -58,7 +58,7 @@ pub use activity::Activity;
 #[doc(hidden)]
 pub use callers::lineage::{GUARD_NAME, LOST_GUARD_NAME};
 #[doc(hidden)]
-pub use fencing::queue_note::ForeignNote;
+pub use fencing::queue_marker::ForeignMarker;
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 #[doc(hidden)]
@@ -72,3 +72,7 @@ pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use running::Mount;
 pub use start::{Unserved, mount};
+
+// Released names.
+#[doc(hidden)]
+pub use fencing::queue_marker::ForeignMarker as ForeignNote;

@@ -5,7 +5,7 @@ use crate::callers::replay::ReplayState;
 use crate::fencing::Fencing;
 use crate::files::Files;
 use crate::kernel_cache::KernelCache;
-use crate::kernel_cache::places::inode_of;
+use crate::kernel_cache::directory_nodes::inode_of;
 use crate::locks::LockTable;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;

@@ -14,7 +14,7 @@
 use super::abi::translate::{self, CreateMode};
 use super::adapter::Adapter;
 use super::files::alias::is_alias;
-use super::kernel_cache::places::Route;
+use super::kernel_cache::directory_nodes::Route;
 use super::mount::origin::Origin;
 use super::operations::call::Call;
 use super::operations::contents::{Position, WriteAt};
@@ -75,11 +75,12 @@ impl Adapter {
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
             let is_directory = node == Ok(NewNode::Directory);
-            return self
-                .run_replayed(request, reply, move |past| async move { past.make(parent, &name, is_directory).await });
+            return self.run_replayed(request, reply, move |replayed| async move {
+                replayed.make(parent, &name, is_directory).await
+            });
         }
         self.run_change(request, 0, reply, move |call| async move {
-            call.make(call.changed(parent).await?, &name, node?, mode).await
+            call.make(call.ino_to_change(parent).await?, &name, node?, mode).await
         });
     }
 
@@ -97,10 +98,10 @@ impl Adapter {
         let name = name.to_owned();
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
-            return self.run_replayed(request, reply, |past| ready(past.change_names(&[(parent, &name)])));
+            return self.run_replayed(request, reply, |replayed| ready(replayed.change_names(&[(parent, &name)])));
         }
         self.run_change(request, 0, reply, move |call| async move {
-            call.remove(call.live(parent).await?, &name, removal).await
+            call.remove(call.live_ino(parent).await?, &name, removal).await
         });
     }
 }
@@ -129,19 +130,23 @@ impl Filesystem for Adapter {
         let (name, reply) = (name.to_owned(), LookupReply(EntryReply(reply, route)));
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
-            return self.run_replayed(request, reply, move |past| async move { past.lookup(parent, &name).await });
+            return self.run_replayed(
+                request,
+                reply,
+                move |replayed| async move { replayed.lookup(parent, &name).await },
+            );
         }
         self.run(request, 0, reply, move |call| async move { call.lookup(call.ino(parent), &name).await });
     }
 
     fn forget(&self, _: &Request, inode: INodeNo, lookups: u64) {
-        self.mounted.kernel.places().forget(inode, lookups);
+        self.mounted.kernel.directory_nodes().forget(inode, lookups);
         self.mounted.files.handles().forget(self.mounted.ino(inode), lookups);
     }
 
     fn mknod(
         &self,
-        r: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -150,22 +155,31 @@ impl Filesystem for Adapter {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        self.make(r, parent, name, CreateMode::new(mode, umask), translate::new_node(mode, rdev), reply);
+        self.make(request, parent, name, CreateMode::new(mode, umask), translate::new_node(mode, rdev), reply);
     }
 
-    fn mkdir(&self, r: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: Owner, reply: ReplyEntry) {
-        self.make(r, parent, name, CreateMode::new(mode, umask), Ok(NewNode::Directory), reply);
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        self.make(request, parent, name, CreateMode::new(mode, umask), Ok(NewNode::Directory), reply);
     }
 
-    fn symlink(&self, r: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
+    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
         let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
-        self.make(r, parent, name, CreateMode::new(0o777, 0), Ok(NewNode::Symlink { target }), reply);
+        self.make(request, parent, name, CreateMode::new(0o777, 0), Ok(NewNode::Symlink { target }), reply);
     }
 
-    fn link(&self, r: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn link(&self, request: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (name, reply) = (name.to_owned(), EntryReply(reply, Route::Name { parent }));
-        self.run_change(r, 0, reply, move |call| async move {
-            call.link(call.live(inode).await.or(Err(Errno::EXDEV))?, call.changed(parent).await?, &name).await
+        self.run_change(request, 0, reply, move |call| async move {
+            call.link(call.live_ino(inode).await.or(Err(Errno::EXDEV))?, call.ino_to_change(parent).await?, &name).await
         });
     }
 
@@ -173,8 +187,8 @@ impl Filesystem for Adapter {
         self.remove(request, parent, name, Removal::File, reply);
     }
 
-    fn rmdir(&self, r: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(r, parent, name, Removal::Directory, reply);
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove(request, parent, name, Removal::Directory, reply);
     }
 
     fn rename(
@@ -189,20 +203,21 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         if self.is_replay(request) {
-            return self
-                .run_replayed(request, reply, |past| ready(past.rename((parent, name), (new_parent, new_name))));
+            return self.run_replayed(request, reply, |replayed| {
+                ready(replayed.rename((parent, name), (new_parent, new_name)))
+            });
         }
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
         self.run_change(request, 0, reply, move |call| async move {
-            let from = translate::location(call.live(parent).await?, &name)?;
-            let to = translate::location(call.changed(new_parent).await?, &new_name)?;
+            let from = translate::location(call.live_ino(parent).await?, &name)?;
+            let to = translate::location(call.ino_to_change(new_parent).await?, &new_name)?;
             call.rename(from, to, translate::rename_options(flags)?, [parent, new_parent]).await
         });
     }
 
     fn create(
         &self,
-        r: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -213,8 +228,8 @@ impl Filesystem for Adapter {
         reply: ReplyCreate,
     ) {
         let (name, mode) = (name.to_owned(), CreateMode::new(mode, umask));
-        self.run_change(r, 0, reply, move |call| async move {
-            call.create(call.changed(parent).await?, &name, mode, flags).await
+        self.run_change(request, 0, reply, move |call| async move {
+            call.create(call.ino_to_change(parent).await?, &name, mode, flags).await
         });
     }
 
@@ -231,7 +246,7 @@ impl Filesystem for Adapter {
     ) {
         let mode = CreateMode::new(mode, umask);
         self.run_change(request, 0, reply, move |call| async move {
-            call.create_nameless(call.live(parent).await?, mode, flags).await
+            call.create_nameless(call.live_ino(parent).await?, mode, flags).await
         });
     }
 
@@ -252,14 +267,14 @@ impl Filesystem for Adapter {
         self.run(request, 0, DirectoryReply(reply, inode), move |call| async move { call.open_directory(inode).await });
     }
 
-    fn flush(&self, r: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
+    fn flush(&self, request: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
         let owners = self.mounted.locks.flushed(self.mounted.ino(inode), owner.0);
         if owners.is_empty() {
             reply.ok();
-            return self.polling.after_request(r.pid(), true);
+            return self.polling.after_request(request.pid(), true);
         }
         let released = self.mounted.release(self.mounted.ino(inode), owners);
-        self.run(r, 0, reply, move |call| async move { call.await_release(released).await });
+        self.run(request, 0, reply, move |call| async move { call.await_release(released).await });
     }
 
     fn release(
@@ -360,10 +375,10 @@ impl Filesystem for Adapter {
         let keeps_setuid = !write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let work = |call: Call| {
             let ino = call.ino(inode);
-            let ticket = target.register(call.mounted.files.overlay(), ino, data.len());
+            let pending = target.register(call.mounted.files.overlay(), ino, data.len());
             let (call, data) = (call.into_writer(keeps_setuid), Bytes::copy_from_slice(data));
             async move {
-                let written = call.write(Position { ino, offset }, handle.0, target, data, ticket).await?;
+                let written = call.write(Position { ino, offset }, handle.0, target, data, pending).await?;
                 // The kernel sends no `fsync` after direct IO. `O_SYNC` includes this flag.
                 if flags.0 & libc::O_DSYNC != 0 {
                     call.sync(ino, Some(handle.0)).await?;
@@ -394,8 +409,8 @@ impl Filesystem for Adapter {
         });
     }
 
-    fn lseek(&self, r: &Request, inode: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        self.run(r, 0, reply, move |call| async move { call.seek(call.ino(inode), offset, whence).await });
+    fn lseek(&self, request: &Request, inode: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+        self.run(request, 0, reply, move |call| async move { call.seek(call.ino(inode), offset, whence).await });
     }
 
     fn copy_file_range(
@@ -426,7 +441,7 @@ impl Filesystem for Adapter {
 
     fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
         if self.is_replay(request) {
-            return self.run_replayed(request, reply, |past| past.get_attributes(inode));
+            return self.run_replayed(request, reply, |replayed| replayed.get_attributes(inode));
         }
         // At once: the requests that wait for this one may have used up the limit of those in flight.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
@@ -441,8 +456,8 @@ impl Filesystem for Adapter {
     }
 
     /// Like `getattr`, with the birth time.
-    fn statx(&self, r: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
-        self.run(r, 0, reply, move |call| async move { call.stat(inode, None).await });
+    fn statx(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
+        self.run(request, 0, reply, move |call| async move { call.stat(inode, None).await });
     }
 
     fn setattr(
@@ -467,7 +482,7 @@ impl Filesystem for Adapter {
         let reply = SetattrReply(reply);
         if self.is_replay(request) {
             let ino = self.mounted.ino(inode);
-            return self.run_replayed(request, reply, |past| past.set_attributes(ino));
+            return self.run_replayed(request, reply, |replayed| replayed.set_attributes(ino));
         }
         let changes = AttributeChanges {
             mode: mode.map(translate::permissions),
@@ -481,7 +496,7 @@ impl Filesystem for Adapter {
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run_change(request, 0, reply, move |call| async move {
-            let ino = call.changed(inode).await?;
+            let ino = call.ino_to_change(inode).await?;
             call.set_attributes(ino, handle, changes, keeps_setuid).await
         });
     }
@@ -505,7 +520,7 @@ impl Filesystem for Adapter {
         }
         let (name, value) = (name.to_owned(), Bytes::copy_from_slice(value));
         self.run_change(request, value.len(), reply, move |call| async move {
-            let ino = call.changed(inode).await?;
+            let ino = call.ino_to_change(inode).await?;
             call.set_xattr(ino, &name, value, flags).await.inspect(|()| call.note_xattr_set(ino, &name))
         });
     }
@@ -523,12 +538,12 @@ impl Filesystem for Adapter {
         let reply = XattrReply { reply, size };
         if self.is_replay(request) {
             let ino = self.mounted.ino(inode);
-            return self.run_replayed(request, reply, move |past| async move { past.xattr(ino, &name).await });
+            return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
         // This marks a real `chown` or `truncate` (see `privileges`). Not in the task, which may fail to start: the
         // kernel ignores the error.
         if name.as_bytes() == CAPABILITIES {
-            self.mounted.files.handles().replace_giver(self.mounted.ino(inode), None);
+            self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }
         self.run(request, size as usize, reply, move |call| async move { call.get_xattr(inode, &name).await });
     }
@@ -544,7 +559,7 @@ impl Filesystem for Adapter {
         }
         let name = name.to_owned();
         self.run_change(request, 0, reply, move |call| async move {
-            call.remove_xattr(call.changed(inode).await?, &name).await
+            call.remove_xattr(call.ino_to_change(inode).await?, &name).await
         });
     }
 

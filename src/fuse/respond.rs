@@ -2,8 +2,8 @@
 
 use super::abi::translate::{GENERATION, NO_INODE, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::files::handles::OpenGuard;
+use super::kernel_cache::directory_nodes::Route;
 use super::kernel_cache::inode::Caller;
-use super::kernel_cache::places::Route;
 use super::mounted::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
@@ -45,10 +45,10 @@ impl Mounted {
     fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
         let settle = || self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
-        let is_certain =
-            self.kernel.places().is_at_rest(ino) && (settle() == Some(true) || self.is_steady(attributes, *caller));
+        let is_certain = self.kernel.directory_nodes().has_one_stable_node(ino)
+            && (settle() == Some(true) || self.is_steady(attributes, *caller));
         if let Some(alias) = self.files.handles().alias(ino) {
-            return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
+            return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
         // A handle that has lost its locks must not read cached pages.
         let may_cache =
@@ -199,7 +199,7 @@ impl Respond for EntryReply {
         if attributes.ino == mounted.root.ino() {
             attr.ino = INodeNo::ROOT;
         } else if attributes.kind == FileKind::Directory {
-            attr.ino = mounted.kernel.places().node_for_reply(attributes.ino, route, caller);
+            attr.ino = mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller);
         }
         let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
         let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);

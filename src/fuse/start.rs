@@ -187,7 +187,7 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     proxy.list_open_files_with(Box::new(open_files));
     if let Some(names) = mounted.kernel.names().cloned() {
         proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
-        proxy.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
+        proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));
     }
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
         let inodes = mounted.kernel.inodes().clone();

@@ -53,17 +53,17 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
 
 /// The kind of a call. Without a majority, a change fails with another error than a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum CallKind {
     Change,
     Query,
 }
 
-pub fn of_failure(failure: &Failure, kind: Kind) -> Errno {
+pub fn of_failure(failure: &Failure, kind: CallKind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
         Failure::NoMajority | Failure::Borrowed | Failure::Backlog => match kind {
-            Kind::Change => NOT_APPLIED,
-            Kind::Query => Errno::ETIMEDOUT,
+            CallKind::Change => NOT_APPLIED,
+            CallKind::Query => Errno::ETIMEDOUT,
         },
         Failure::Unknown => Errno::ETIMEDOUT,
         Failure::Damaged(_) => Errno::EIO,
@@ -90,9 +90,9 @@ mod tests {
         assert_eq!(of_refusal(&mismatch), Errno::EBUSY);
         assert_eq!(of_refusal(&Refusal::NoSuchXattr), Errno::ENODATA);
         assert_eq!(of_refusal(&Refusal::LockConflict), Errno::EAGAIN);
-        assert_eq!(of_failure(&Failure::NoMajority, Kind::Change), Errno::EROFS);
-        assert_eq!(of_failure(&Failure::NoMajority, Kind::Query), Errno::ETIMEDOUT);
-        for kind in [Kind::Change, Kind::Query] {
+        assert_eq!(of_failure(&Failure::NoMajority, CallKind::Change), Errno::EROFS);
+        assert_eq!(of_failure(&Failure::NoMajority, CallKind::Query), Errno::ETIMEDOUT);
+        for kind in [CallKind::Change, CallKind::Query] {
             assert_eq!(of_failure(&Failure::Unknown, kind), Errno::ETIMEDOUT);
             assert_eq!(of_failure(&Failure::Damaged(String::new()), kind), Errno::EIO);
             assert_eq!(of_failure(&Failure::Refused(Refusal::FileTooLarge), kind), Errno::EFBIG);

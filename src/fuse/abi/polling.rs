@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const STREAK: u32 = 32;
 const POLL_TIME: Duration = Duration::from_micros(60);
 /// The other threads return if no request has ended for so long. The polling one may be blocked.
-const REST_TIME: Duration = Duration::from_millis(4);
+const IDLE_TIME: Duration = Duration::from_millis(4);
 /// What a poll saves if it finds a request, and the most that counts of earlier savings.
 const SAVED: Duration = Duration::from_micros(15);
 const CREDIT_MAX: Duration = Duration::from_millis(4);
@@ -30,7 +30,7 @@ pub struct Polling {
 struct PollingState {
     caller: u32,
     streak: u32,
-    resting: usize,
+    idle_threads: usize,
     credit: Duration,
     paused_until: Option<Instant>,
 }
@@ -50,13 +50,13 @@ impl Polling {
         if state.streak < STREAK || state.paused_until.is_some_and(|until| Instant::now() < until) {
             return;
         }
-        if state.resting + 1 < self.threads {
-            state.resting += 1;
+        if state.idle_threads + 1 < self.threads {
+            state.idle_threads += 1;
             let mut seen = 0;
             while state.streak >= STREAK && std::mem::replace(&mut seen, state.streak) != state.streak {
-                self.ended.wait_for(&mut state, REST_TIME);
+                self.ended.wait_for(&mut state, IDLE_TIME);
             }
-            state.resting -= 1;
+            state.idle_threads -= 1;
             return self.end(&mut state);
         }
         drop(state);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use tokio::runtime::Handle;
 
-struct Waiting {
+struct TaskWaker {
     runtime: Handle,
     state: Mutex<TaskState>,
 }
@@ -20,7 +20,7 @@ enum TaskState {
     Woken,
 }
 
-impl Wake for Waiting {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         let before = std::mem::replace(&mut *self.state.lock(), TaskState::Woken);
         if let TaskState::Pending(task) = before {
@@ -32,12 +32,12 @@ impl Wake for Waiting {
 /// Returns whether the task has ended already.
 pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     let _context = runtime.enter();
-    let waiting = Arc::new(Waiting { runtime: runtime.clone(), state: Mutex::new(TaskState::FirstPoll) });
-    let waker = Waker::from(waiting.clone());
+    let task_waker = Arc::new(TaskWaker { runtime: runtime.clone(), state: Mutex::new(TaskState::FirstPoll) });
+    let waker = Waker::from(task_waker.clone());
     if task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
         return true;
     }
-    let before = std::mem::replace(&mut *waiting.state.lock(), TaskState::Pending(task));
+    let before = std::mem::replace(&mut *task_waker.state.lock(), TaskState::Pending(task));
     if matches!(before, TaskState::Woken) {
         waker.wake();
     }

@@ -31,7 +31,7 @@ impl Program {
     /// Blocks as [`Process::read`] does.
     pub fn of_thread(tid: u32) -> Program {
         let first = Process::of_thread(tid).map(head_of_sid);
-        let heads = std::iter::successors(first, |head| employer_of(head).map(head_of_sid));
+        let heads = std::iter::successors(first, |head| originator_of(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
         let cgroup = heads.last().and_then(|head| cgroup::of(head.pid)).unwrap_or_else(|| "/".into());
         let is_service = cgroup::is_service(&cgroup);
@@ -77,7 +77,7 @@ fn head_of_sid(member: Process) -> Process {
 }
 
 /// The process for which this head works.
-fn employer_of(head: &Process) -> Option<Process> {
+fn originator_of(head: &Process) -> Option<Process> {
     let parent = head.parent().filter(|parent| parent.sid != head.sid)?;
     let is_part_of_parent = head.is_copy_of(&parent) && cgroup::of(head.pid) == cgroup::of(parent.pid);
     (is_part_of_parent || USER_SWITCHERS.contains(&parent.name.as_str())).then_some(parent)

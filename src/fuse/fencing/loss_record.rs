@@ -1,4 +1,4 @@
-//! The losses of a mount and the writers of its queue, as the mount stores them in its [note](super::queue_note).
+//! The losses of a mount and the writers of its queue, as the mount stores them in its [marker](super::queue_marker).
 
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
@@ -105,11 +105,11 @@ impl LossRecord {
         }
     }
 
-    /// Take over the losses in the note of an earlier mount. Returns who has changes in its queue.
-    pub fn inherit(&mut self, note: &str) -> Writers {
+    /// Take over the losses in the marker of an earlier mount. Returns who has changes in its queue.
+    pub fn inherit(&mut self, marker: &str) -> Writers {
         let damaged =
             |_| LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
-        let LossRecord { mut losses, writers } = serde_json::from_str(note).unwrap_or_else(damaged);
+        let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or_else(damaged);
         losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
         losses.into_iter().for_each(|loss| self.add(loss));
         writers

@@ -10,10 +10,10 @@
 //! | any other older program, which may sync on behalf of the first | the same, and a sync of any directory |
 //! | a worker of the kernel, as for a loop device | changes and syncs through an older handle of a file with lost changes |
 //!
-//! A mount that is killed cannot say what it has lost. So it keeps a [note](super::queue_note) for its successor.
+//! A mount that is killed cannot say what it has lost. So it keeps a [marker](super::queue_marker) for its successor.
 
 use super::loss_record::{Loss, LossRecord, Writers};
-use super::queue_note::{ForeignNote, QueueNote};
+use super::queue_marker::{ForeignMarker, QueueMarker};
 use super::refused::RefusedProcesses;
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
@@ -44,12 +44,12 @@ type CallerKey = (u32, Option<u32>);
 
 pub struct Losses {
     record: Mutex<LossRecord>,
-    note: QueueNote,
+    marker: QueueMarker,
     /// The earlier mounts at this path that may still run, after a lazy unmount.
-    earlier: Mutex<Vec<ForeignNote>>,
+    earlier: Mutex<Vec<ForeignMarker>>,
     /// With the time when each was read.
     programs: Mutex<Expiring<CallerKey, (Arc<Program>, Instant)>>,
-    queued: Mutex<Queued>,
+    queued: Mutex<QueuedWriters>,
     inodes: Arc<KernelInodes>,
     refused: Arc<RefusedProcesses>,
     warnings: Repeated,
@@ -57,7 +57,7 @@ pub struct Losses {
 
 /// The programs with changes in the queue.
 #[derive(Default)]
-struct Queued {
+struct QueuedWriters {
     /// How many changes were ever queued.
     changes: usize,
     /// By the caller's SID, with the number of its last change. `None`: the caller cannot be identified.
@@ -73,14 +73,14 @@ impl Losses {
         inodes: Arc<KernelInodes>,
         refused: Arc<RefusedProcesses>,
     ) -> Option<Arc<Losses>> {
-        let mut earlier = ForeignNote::all(path);
-        earlier.retain(|note| note.cluster().is_some_and(|cluster| nodes.continues(cluster)));
+        let mut earlier = ForeignMarker::all(path);
+        earlier.retain(|marker| marker.cluster().is_some_and(|cluster| nodes.continues(cluster)));
         if earlier.is_empty() && !writes_behind {
             return None;
         }
         let losses = Losses {
             record: Mutex::default(),
-            note: QueueNote::create(nodes.cluster().as_u128(), path),
+            marker: QueueMarker::create(nodes.cluster().as_u128(), path),
             earlier: Mutex::new(earlier),
             programs: Mutex::default(),
             queued: Mutex::default(),
@@ -95,16 +95,16 @@ impl Losses {
     /// Take over what earlier mounts have lost. Returns who has changes in the queues of those that still run.
     fn follow_earlier(&self) -> Vec<Writers> {
         let mut queued = Vec::new();
-        self.earlier.lock().retain(|note| {
-            let is_running = note.is_locked();
+        self.earlier.lock().retain(|marker| {
+            let is_running = marker.is_locked();
             let mut record = self.record.lock();
-            let writers = note.read().map(|text| record.inherit(&text)).unwrap_or_default();
+            let writers = marker.read().map(|text| record.inherit(&text)).unwrap_or_default();
             if is_running {
                 queued.push(writers);
             } else {
                 record.add_kill(writers);
-                self.note.write(&*record);
-                note.remove();
+                self.marker.write(&*record);
+                marker.remove();
             }
             is_running
         });
@@ -198,10 +198,10 @@ impl Losses {
         program
     }
 
-    fn store_writers(&self, queued: &Queued) {
+    fn store_writers(&self, queued: &QueuedWriters) {
         let mut record = self.record.lock();
         record.writers = Writers::of(queued.writers.values().map(|(program, _)| &**program));
-        self.note.write(&*record);
+        self.marker.write(&*record);
     }
 }
 
@@ -255,12 +255,12 @@ impl Programs for Losses {
         let mut record = self.record.lock();
         let writers = std::mem::take(&mut record.writers);
         record.add(Loss::new(Ticks::now(), writers, Some(changed.iter().copied().collect())));
-        self.note.write(&*record);
+        self.marker.write(&*record);
     }
 
     fn note_closed(&self) {
         if self.record.lock().losses.is_empty() {
-            self.note.remove();
+            self.marker.remove();
         }
     }
 

@@ -6,14 +6,14 @@
 //! |---|---|
 //! | `holders` | the processes that rely on each lock |
 //! | `open_files` | who has opened or mapped each file |
-//! | `losses` `loss_record` `queue_note` | the programs whose queued changes were lost, also by an earlier mount |
+//! | `losses` `loss_record` `queue_marker` | the programs whose queued changes were lost, also by an earlier mount |
 //! | `refused` | the processes that have lately got an error because of a loss |
 
 pub mod holders;
 mod loss_record;
 pub mod losses;
 pub mod open_files;
-pub mod queue_note;
+pub mod queue_marker;
 mod refused;
 
 use crate::callers::lineage::Lineage;
@@ -104,7 +104,7 @@ impl Fencing {
     }
 
     /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
-    pub fn is_heir(
+    pub fn has_inherited_lock(
         &self,
         lineage: &Lineage,
         holder: &LocalHolder,

@@ -18,12 +18,12 @@ pub struct Alias {
 }
 
 impl Alias {
-    pub fn of_list(directory: Ino) -> Alias {
+    pub fn of_snapshots_directory(directory: Ino) -> Alias {
         Alias { entered: directory, ino: directory }
     }
 
     /// Whether this is `.snapshots` itself.
-    pub fn is_list(self) -> bool {
+    pub fn is_snapshots_directory(self) -> bool {
         self.entered == self.ino
     }
 

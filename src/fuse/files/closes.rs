@@ -25,11 +25,11 @@ const UNSUPPORTED_TIME: Duration = Duration::from_secs(5);
 
 pub struct Closes {
     closed: UnboundedSender<Ino>,
-    shared: Arc<Shared>,
+    shared: Arc<ReportState>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct ReportState {
     /// Each of them has cost an entry, which bounds their number.
     unreported: watch::Sender<Vec<Ino>>,
     /// A rename waits for a report.
@@ -39,7 +39,7 @@ struct Shared {
 
 impl Closes {
     pub fn start(proxy: Proxy, runtime: &tokio::runtime::Handle) -> Closes {
-        let ((closed, received), shared) = (unbounded_channel(), Arc::<Shared>::default());
+        let ((closed, received), shared) = (unbounded_channel(), Arc::<ReportState>::default());
         runtime.spawn(report(proxy, received, shared.clone()));
         Closes { closed, shared }
     }
@@ -60,7 +60,7 @@ impl Closes {
     }
 }
 
-async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<Shared>) {
+async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
     let mut due = Instant::now();
     while let Some(first) = closed.recv().await {
         let pause = if shared.is_unsupported.swap(false, Relaxed) { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };

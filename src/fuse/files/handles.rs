@@ -31,14 +31,14 @@ pub struct Handles {
     /// Notified when the kernel has forgotten an inode.
     inodes: Arc<KernelInodes>,
     next: AtomicU64,
-    held: Mutex<HashMap<Ino, Held>>,
+    references: Mutex<HashMap<Ino, References>>,
     /// The kernel forgets unused inodes on request.
     forgets_on_request: AtomicBool,
     /// The kernel should not know more inodes than this, and no more names are recorded.
     known_max: usize,
     /// Notified when it knows more.
     crowded: Notify,
-    names: Mutex<Names>,
+    names: Mutex<ReturnedNames>,
     /// By handle of an open directory.
     cursors: Mutex<HashMap<u64, Cursor>>,
 }
@@ -63,14 +63,14 @@ const BYTES_PER_INODE: u64 = 2048;
 /// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the
 /// directory.
 #[derive(Default)]
-struct Names {
+struct ReturnedNames {
     by_directory: HashMap<Ino, HashSet<Box<[u8]>>>,
     count: usize,
 }
 
 /// The kernel's references to one inode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Held {
+struct References {
     /// The number of replies that returned the inode and that the kernel has not forgotten.
     lookups: u64,
     opens: u32,
@@ -85,12 +85,12 @@ struct Held {
     /// The proxy counts it as in use.
     is_counted: bool,
     alias: Option<Alias>,
-    giver: Option<Giver>,
+    privilege_setter: Option<PrivilegeSetter>,
 }
 
 /// The caller that has just given an inode a mode or capabilities, perhaps in a [copy-up](crate::operations::privileges).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Giver {
+pub struct PrivilegeSetter {
     pub tid: u32,
     pub uid: u32,
 }
@@ -102,7 +102,7 @@ impl Handles {
             overlay,
             inodes,
             next: AtomicU64::new(1),
-            held: Mutex::default(),
+            references: Mutex::default(),
             forgets_on_request: AtomicBool::new(false),
             known_max: (memory_bytes / BYTES_PER_INODE) as usize,
             crowded: Notify::new(),
@@ -121,117 +121,121 @@ impl Handles {
     }
 
     /// Wait until the kernel knows too many inodes.
-    pub async fn crowded(&self) {
+    pub async fn wait_for_excess(&self) {
         self.crowded.notified().await;
     }
 
     /// How many more inodes the kernel knows than it should.
     pub fn excess_inodes(&self) -> usize {
-        self.held.lock().len().saturating_sub(self.known_max)
+        self.references.lock().len().saturating_sub(self.known_max)
     }
 
     pub fn is_open(&self, ino: Ino) -> bool {
-        self.held.lock().get(&ino).is_some_and(|held| held.opens > 0)
+        self.references.lock().get(&ino).is_some_and(|refs| refs.opens > 0)
     }
 
     pub fn is_running(&self, ino: Ino) -> bool {
-        self.held.lock().get(&ino).is_some_and(|held| held.runs > 0)
+        self.references.lock().get(&ino).is_some_and(|refs| refs.runs > 0)
     }
 
     /// The kernel has opened (1) or released (-1) the file with these flags.
     pub fn count_run(&self, ino: Ino, flags: i32, step: i32) {
         if flags & OPENS_TO_EXECUTE != 0 {
-            self.change(ino, |held| held.runs = held.runs.saturating_add_signed(step));
+            self.change(ino, |refs| refs.runs = refs.runs.saturating_add_signed(step));
         }
     }
 
     /// Whether the kernel knows the inode. It never forgets one that is watched.
     pub fn is_known(&self, ino: Ino) -> bool {
-        self.held.lock().contains_key(&ino)
+        self.references.lock().contains_key(&ino)
     }
 
     pub fn note_written(&self, ino: Ino) {
-        if let Some(held) = self.held.lock().get_mut(&ino) {
-            held.is_written = held.opens > 0;
+        if let Some(refs) = self.references.lock().get_mut(&ino) {
+            refs.is_written = refs.opens > 0;
         }
     }
 
     /// Whether the file was written since the last call.
     pub fn take_written(&self, ino: Ino) -> bool {
-        self.held.lock().get_mut(&ino).is_some_and(|held| std::mem::take(&mut held.is_written))
+        self.references.lock().get_mut(&ino).is_some_and(|refs| std::mem::take(&mut refs.is_written))
     }
 
     /// The inodes that the kernel knows.
     pub fn known(&self) -> Vec<Ino> {
-        self.held.lock().keys().copied().collect()
+        self.references.lock().keys().copied().collect()
     }
 
     /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
     /// lost its names, and this session has already reported that it does not use it.
     pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
-        self.change(ino, |held| held.opens += 1).then(|| OpenGuard { handles: Some(self.clone()), ino })
+        self.change(ino, |refs| refs.opens += 1).then(|| OpenGuard { handles: Some(self.clone()), ino })
     }
 
     /// As [`Handles::open`], for a file that was created without a name.
     pub fn open_nameless(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
         let open = self.open(ino)?;
-        self.change(ino, |held| held.is_nameless = true);
+        self.change(ino, |refs| refs.is_nameless = true);
         Some(open)
     }
 
     pub fn is_nameless(&self, ino: Ino) -> bool {
-        self.held.lock().get(&ino).is_some_and(|held| held.is_nameless)
+        self.references.lock().get(&ino).is_some_and(|refs| refs.is_nameless)
     }
 
     pub fn set_named(&self, ino: Ino) {
-        self.change(ino, |held| held.is_nameless = false);
-        self.replace_giver(ino, None);
+        self.change(ino, |refs| refs.is_nameless = false);
+        self.replace_privilege_setter(ino, None);
     }
 
     /// Returns the previous one.
-    pub fn replace_giver(&self, ino: Ino, giver: Option<Giver>) -> Option<Giver> {
-        std::mem::replace(&mut self.held.lock().get_mut(&ino)?.giver, giver)
+    pub fn replace_privilege_setter(
+        &self,
+        ino: Ino,
+        privilege_setter: Option<PrivilegeSetter>,
+    ) -> Option<PrivilegeSetter> {
+        std::mem::replace(&mut self.references.lock().get_mut(&ino)?.privilege_setter, privilege_setter)
     }
 
     /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply
     /// was sent. `None` as in [`Handles::open`].
     pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
-        self.change(ino, |held| held.lookups += 1).then(|| LookupGuard { handles: Some(self.clone()), ino })
+        self.change(ino, |refs| refs.lookups += 1).then(|| LookupGuard { handles: Some(self.clone()), ino })
     }
 
     /// The same for an inode of snapshots. `None`: the kernel knows another one by the same number.
     pub fn count_alias(self: &Arc<Self>, alias: Alias) -> Option<LookupGuard> {
         let lookup = self.count_lookup(alias.number())?;
-        let known = *self.held.lock().get_mut(&alias.number())?.alias.get_or_insert(alias);
+        let known = *self.references.lock().get_mut(&alias.number())?.alias.get_or_insert(alias);
         (known == alias).then_some(lookup)
     }
 
     /// `None`: this is an inode of the live tree.
     pub fn alias(&self, number: Ino) -> Option<Alias> {
-        is_alias(number).then(|| self.held.lock().get(&number)?.alias)?
+        is_alias(number).then(|| self.references.lock().get(&number)?.alias)?
     }
 
     /// The kernel has forgotten this many replies.
     pub fn forget(&self, ino: Ino, lookups: u64) {
-        self.change(ino, |held| held.lookups = held.lookups.saturating_sub(lookups));
+        self.change(ino, |refs| refs.lookups = refs.lookups.saturating_sub(lookups));
     }
 
     /// The last name of this inode is about to be removed through this mount.
     pub fn note_removal(&self, ino: Ino) {
-        self.change(ino, |held| held.is_removed_here = true);
+        self.change(ino, |refs| refs.is_removed_here = true);
     }
 
     pub fn is_removed_here(&self, ino: Ino) -> bool {
-        self.held.lock().get(&ino).is_some_and(|held| held.is_removed_here)
+        self.references.lock().get(&ino).is_some_and(|refs| refs.is_removed_here)
     }
 
-    pub fn is_held(&self, ino: Ino) -> bool {
-        self.held.lock().get(&ino).is_some_and(|held| held.is_counted)
+    pub fn is_in_use(&self, ino: Ino) -> bool {
+        self.references.lock().get(&ino).is_some_and(|refs| refs.is_counted)
     }
 
     /// Record a name in this directory that is about to be returned to the kernel.
     pub fn note_name(&self, directory: Ino, name: &[u8]) {
-        let Names { by_directory, count } = &mut *self.names.lock();
+        let ReturnedNames { by_directory, count } = &mut *self.names.lock();
         let names = by_directory.entry(directory).or_default();
         if *count < self.known_max && names.len() < NAMES_MAX && !names.contains(name) {
             names.insert(name.into());
@@ -249,39 +253,39 @@ impl Handles {
 
     /// Those of the inodes that the kernel knows and no process has open.
     pub fn not_open(&self, inodes: Vec<Ino>) -> Vec<Ino> {
-        let held = self.held.lock();
-        inodes.into_iter().filter(|ino| held.get(ino).is_some_and(|held| held.opens == 0)).collect()
+        let refs = self.references.lock();
+        inodes.into_iter().filter(|ino| refs.get(ino).is_some_and(|refs| refs.opens == 0)).collect()
     }
 
     pub fn open_inodes(&self) -> Vec<Ino> {
-        self.held.lock().iter().filter(|(_, held)| held.opens > 0).map(|(ino, _)| *ino).collect()
+        self.references.lock().iter().filter(|(_, refs)| refs.opens > 0).map(|(ino, _)| *ino).collect()
     }
 
     /// Count a close.
     pub fn close(&self, ino: Ino) {
-        self.change(ino, |held| held.opens = held.opens.saturating_sub(1));
+        self.change(ino, |refs| refs.opens = refs.opens.saturating_sub(1));
     }
 
     /// `false`: the change would make the inode count as in use, but the session has already reported that it does not
     /// use it. Then nothing has changed.
-    fn change(&self, ino: Ino, change: impl FnOnce(&mut Held)) -> bool {
-        let mut all = self.held.lock();
+    fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> bool {
+        let mut all = self.references.lock();
         let before = all.get(&ino).copied().unwrap_or_default();
-        let mut held = before;
-        change(&mut held);
-        let is_known = held.lookups > 0 && (held.is_removed_here || self.forgets_on_request());
-        match (before.is_counted, held.opens > 0 || is_known) {
+        let mut refs = before;
+        change(&mut refs);
+        let is_known = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
+        match (before.is_counted, refs.opens > 0 || is_known) {
             (false, true) if !self.proxy.opened(ino) => return false,
             (true, false) => self.proxy.closed(ino),
             _ => {}
         }
-        held.is_counted = held.opens > 0 || is_known;
-        if before.opens > 0 && held.opens == 0 {
+        refs.is_counted = refs.opens > 0 || is_known;
+        if before.opens > 0 && refs.opens == 0 {
             // Under the lock, so that it comes before the next open.
             self.overlay.closed(ino);
         }
-        if held.opens > 0 || held.lookups > 0 {
-            if all.insert(ino, held).is_none() && all.len() > self.known_max && self.forgets_on_request() {
+        if refs.opens > 0 || refs.lookups > 0 {
+            if all.insert(ino, refs).is_none() && all.len() > self.known_max && self.forgets_on_request() {
                 self.crowded.notify_one();
             }
         } else {
@@ -308,8 +312,8 @@ impl Handles {
 
     /// The mount has ended. Release all inodes that the kernel did not release or forget.
     pub fn close_all(&self) {
-        let held = std::mem::take(&mut *self.held.lock());
-        held.into_iter().filter(|(_, held)| held.is_counted).for_each(|(ino, _)| self.proxy.closed(ino));
+        let refs = std::mem::take(&mut *self.references.lock());
+        refs.into_iter().filter(|(_, refs)| refs.is_counted).for_each(|(ino, _)| self.proxy.closed(ino));
     }
 }
 

@@ -115,23 +115,23 @@ impl Overlay {
     }
 
     /// A write has arrived; `None` means an append. Must be called in the order of arrival.
-    pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> Ticket {
+    pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> PendingWrite {
         self.arrived(ino, false, range)
     }
 
     /// As [`Overlay::write_arrived`], for pages of a mapping that the kernel writes back.
-    pub fn write_back_arrived(self: &Arc<Self>, ino: Ino, range: Range<u64>) -> Ticket {
+    pub fn write_back_arrived(self: &Arc<Self>, ino: Ino, range: Range<u64>) -> PendingWrite {
         self.arrived(ino, true, Some(range))
     }
 
-    fn arrived(self: &Arc<Self>, ino: Ino, is_write_back: bool, range: Option<Range<u64>>) -> Ticket {
+    fn arrived(self: &Arc<Self>, ino: Ino, is_write_back: bool, range: Option<Range<u64>>) -> PendingWrite {
         let mut state = self.state.lock();
         let id = state.next;
         state.next += 1;
         let inode = state.inodes.entry(ino).or_default();
         inode.has_pages |= is_write_back;
         inode.in_flight.push(InFlight { id, is_write_back, range });
-        Ticket { overlay: self.clone(), ino, id }
+        PendingWrite { overlay: self.clone(), ino, id }
     }
 
     /// A read into the kernel's page cache has arrived.
@@ -191,13 +191,13 @@ impl Overlay {
 }
 
 /// A write or write-back, which is in flight until this is dropped.
-pub struct Ticket {
+pub struct PendingWrite {
     overlay: Arc<Overlay>,
     ino: Ino,
     id: u64,
 }
 
-impl Ticket {
+impl PendingWrite {
     /// Wait until it may be sent: until every earlier request that overlaps it and is of the other kind has ended.
     /// Requests wait only for earlier ones, so there is no deadlock.
     pub async fn wait_in_queue(&self) {
@@ -218,7 +218,7 @@ impl Ticket {
     }
 
     /// Replace the parts of written-back pages that are older than completed writes. Must be called after
-    /// [`Ticket::wait_in_queue`].
+    /// [`PendingWrite::wait_in_queue`].
     pub fn with_newer_writes(&self, offset: u64, pages: Bytes) -> Bytes {
         let state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get(&self.ino) else { return pages };
@@ -263,7 +263,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for PendingWrite {
     fn drop(&mut self) {
         let mut state = self.overlay.state.lock();
         if let Some(inode) = state.inodes.get_mut(&self.ino) {
@@ -453,13 +453,13 @@ mod tests {
     }
 
     fn write_back(overlay: &Arc<Overlay>, offset: u64, pages: &[u8]) -> Bytes {
-        let ticket = overlay.write_back_arrived(INO, offset..offset + pages.len() as u64);
-        ticket.wait_in_queue().now_or_never().expect("nothing is in flight");
-        ticket.with_newer_writes(offset, Bytes::copy_from_slice(pages))
+        let pending = overlay.write_back_arrived(INO, offset..offset + pages.len() as u64);
+        pending.wait_in_queue().now_or_never().expect("nothing is in flight");
+        pending.with_newer_writes(offset, Bytes::copy_from_slice(pages))
     }
 
-    fn is_first(ticket: &Ticket) -> bool {
-        ticket.wait_in_queue().now_or_never().is_some()
+    fn is_first(pending: &PendingWrite) -> bool {
+        pending.wait_in_queue().now_or_never().is_some()
     }
 
     #[tokio::test]

@@ -1,12 +1,12 @@
 //! What the kernel may cache, and how it loses what has changed. docs/kernel.md has the rules.
 
 mod attributes;
+pub mod directory_nodes;
 pub mod expiring;
 pub mod inode;
 pub mod inodes;
 pub mod names;
 pub mod notifier;
-pub mod places;
 pub mod readers;
 pub mod refresher;
 pub mod times;
@@ -14,6 +14,7 @@ pub mod times;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
 use attributes::CachedAttributes;
+use directory_nodes::DirectoryNodes;
 use expiring::Expiring;
 use inodes::KernelInodes;
 use keelfs_fs::{Ino, Object};
@@ -21,7 +22,6 @@ use keelfs_proxy::{Freshness, Validity};
 use names::CachedNames;
 use notifier::Notifier;
 use parking_lot::Mutex;
-use places::Places;
 use refresher::Refresher;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 /// What the kernel has cached of one mount, and the means to correct it.
 pub struct KernelCache {
     inodes: Arc<KernelInodes>,
-    places: Arc<Places>,
+    directory_nodes: Arc<DirectoryNodes>,
     attributes: CachedAttributes,
     names: Option<Arc<CachedNames>>,
     /// Directory, thread and user: the kernel may have checked this search with old permissions.
@@ -48,8 +48,9 @@ impl KernelCache {
         options: &MountOptions,
     ) -> KernelCache {
         let inodes = KernelInodes::new(root.clone());
-        let places = Arc::new(Places::default());
-        let notifier = Arc::new(Notifier { device: connection, root: root.clone(), places: places.clone() });
+        let directory_nodes = Arc::new(DirectoryNodes::default());
+        let notifier =
+            Arc::new(Notifier { device: connection, root: root.clone(), directory_nodes: directory_nodes.clone() });
         // The replay process of `notify` must get other answers than programs do.
         let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
         KernelCache {
@@ -58,7 +59,7 @@ impl KernelCache {
             rechecks: Mutex::default(),
             refresher: device.and_then(|device| Refresher::start(device).ok()),
             inodes,
-            places,
+            directory_nodes,
             notifier,
         }
     }
@@ -67,8 +68,8 @@ impl KernelCache {
         &self.inodes
     }
 
-    pub fn places(&self) -> &Places {
-        &self.places
+    pub fn directory_nodes(&self) -> &DirectoryNodes {
+        &self.directory_nodes
     }
 
     pub fn notifier(&self) -> &Arc<Notifier> {

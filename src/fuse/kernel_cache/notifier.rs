@@ -2,7 +2,7 @@
 //!
 //! fuser 0.21 lacks one of them, hides the result of another, and cannot send a third without data.
 
-use super::places::Places;
+use super::directory_nodes::DirectoryNodes;
 use crate::mount::root::Root;
 use fuser::{INodeNo, Version};
 use keelfs_fs::Ino;
@@ -26,7 +26,7 @@ const STORE_BYTES_MAX: u64 = 1 << 30;
 pub struct Notifier {
     pub(super) device: OwnedFd,
     pub(super) root: Arc<Root>,
-    pub(super) places: Arc<Places>,
+    pub(super) directory_nodes: Arc<DirectoryNodes>,
 }
 
 impl Notifier {
@@ -69,7 +69,7 @@ impl Notifier {
     /// Drop those names of these inodes that no process uses. The kernel sends `forget` for an inode that has no names
     /// left.
     pub fn prune(&self, inodes: &[Ino]) {
-        let nodes: Vec<INodeNo> = inodes.iter().flat_map(|ino| self.places.ids(*ino)).collect();
+        let nodes: Vec<INodeNo> = inodes.iter().flat_map(|ino| self.directory_nodes.ids(*ino)).collect();
         for inodes in nodes.chunks(INODES_MAX) {
             let mut body = [inodes.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();
             body.extend(inodes.iter().flat_map(|ino| ino.0.to_ne_bytes()));

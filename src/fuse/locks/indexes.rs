@@ -24,30 +24,30 @@ const LMDB_NAME: &[u8] = b"lock.mdb";
 const LMDB_SUFFIX: &[u8] = b"-lock";
 pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
 /// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
-const SEEN_MAX: usize = 32_768;
+const RECENT_MAX: usize = 32_768;
 
 /// The most recently looked up indexes.
 #[derive(Default)]
 pub struct Indexes {
-    recognized: Mutex<Seen>,
+    recognized: Mutex<RecentInodes>,
     /// Files with a name that LMDB uses.
-    candidates: Mutex<Seen>,
+    candidates: Mutex<RecentInodes>,
     /// The handles whose exclusive lock on an index of LMDB has just failed because of another mount.
-    turned_away: Mutex<Expiring<(Ino, u64), ()>>,
+    lmdb_conflicts: Mutex<Expiring<(Ino, u64), ()>>,
     /// The kernel refuses a shared mapping of a file that is open for direct IO.
     maps_only_cached_files: AtomicBool,
 }
 
 #[derive(Default)]
-struct Seen {
+struct RecentInodes {
     newer: HashSet<Ino>,
     older: HashSet<Ino>,
 }
 
-impl Seen {
+impl RecentInodes {
     fn insert(&mut self, ino: Ino) {
         self.newer.insert(ino);
-        if self.newer.len() >= SEEN_MAX {
+        if self.newer.len() >= RECENT_MAX {
             self.older = std::mem::take(&mut self.newer);
         }
     }
@@ -87,12 +87,12 @@ impl Indexes {
         self.maps_only_cached_files.load(Relaxed) && self.contains(ino) && !self.has_name_of_lmdb(ino)
     }
 
-    pub fn note_turned_away(&self, ino: Ino, handle: u64, until: Instant) {
-        self.turned_away.lock().insert((ino, handle), (), until);
+    pub fn note_lmdb_conflict(&self, ino: Ino, handle: u64, until: Instant) {
+        self.lmdb_conflicts.lock().insert((ino, handle), (), until);
     }
 
-    pub fn take_turned_away(&self, ino: Ino, handle: u64) -> bool {
-        self.turned_away.lock().remove(&(ino, handle)).is_some()
+    pub fn take_lmdb_conflict(&self, ino: Ino, handle: u64) -> bool {
+        self.lmdb_conflicts.lock().remove(&(ino, handle)).is_some()
     }
 }
 
@@ -106,9 +106,9 @@ mod tests {
         indexes.record(Ino(1), b"db-shm");
         indexes.record(Ino(2), b"db-wal");
         assert!(indexes.contains(Ino(1)) && !indexes.contains(Ino(2)));
-        (10..10 + SEEN_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
+        (10..10 + RECENT_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
         assert!(indexes.contains(Ino(1)) && indexes.contains(Ino(10)));
-        (10..10 + SEEN_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
+        (10..10 + RECENT_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
         assert!(!indexes.contains(Ino(1)) && indexes.contains(Ino(10)));
     }
 }

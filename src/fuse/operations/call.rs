@@ -1,6 +1,6 @@
 //! The context of one request: the caller, the deadline, and the calls to the proxy.
 
-use crate::abi::errno::{Kind, of_failure};
+use crate::abi::errno::{CallKind, of_failure};
 use crate::files::handles::Handles;
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::mounted::Mounted;
@@ -78,7 +78,7 @@ impl Call {
 
     pub async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let reply = self.submit_unless_fenced(None, command, body).await;
-        reply.map_err(|failure| of_failure(&failure, Kind::Change))
+        reply.map_err(|failure| of_failure(&failure, CallKind::Change))
     }
 
     /// Run a query with the consistency that the mount options chose.
@@ -105,7 +105,7 @@ impl Call {
     /// The answer, if this mount has it in memory.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let answer = self.proxy().cached(query).filter(|_| self.mounted.options.freshness != Freshness::Confirmed)?;
-        Some(answer.map_err(|refusal| of_failure(&refusal.into(), Kind::Query)))
+        Some(answer.map_err(|refusal| of_failure(&refusal.into(), CallKind::Query)))
     }
 
     async fn query_node(&self, query: Query) -> Result<Answer, Errno> {
@@ -114,13 +114,13 @@ impl Call {
             Freshness::Nearest => self.proxy().peek(query, self.deadline).await,
             Freshness::Confirmed => self.proxy().confirmed_query(query, self.deadline).await,
         };
-        answer.map_err(|failure| of_failure(&failure, Kind::Query))
+        answer.map_err(|failure| of_failure(&failure, CallKind::Query))
     }
 
     /// Run a linearizable query that prepares a change. If there is no majority, it fails as the change would.
     pub async fn ask_for_change<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Errno> {
         let answer = self.proxy().query(ask.query, self.deadline).await;
-        typed(answer.map_err(|failure| of_failure(&failure, Kind::Change))?)
+        typed(answer.map_err(|failure| of_failure(&failure, CallKind::Change))?)
     }
 
     pub async fn attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
@@ -139,5 +139,5 @@ impl Call {
 
 /// What an answer or a reply contains.
 pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Errno> {
-    ask::typed(result).map_err(|failure| of_failure(&failure, Kind::Query))
+    ask::typed(result).map_err(|failure| of_failure(&failure, CallKind::Query))
 }

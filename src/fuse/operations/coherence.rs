@@ -52,9 +52,10 @@ impl Call {
     }
 
     /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
-    pub async fn for_kernel(&self, found: Attributes, purpose: Purpose) -> Attributes {
+    pub async fn prepare_reply(&self, found: Attributes, purpose: Purpose) -> Attributes {
         let (inodes, caller, is_open) = (self.inodes(), self.caller(), self.is_open(&found));
-        let (lock, update) = inodes.learn(&found, |it| (it.lock.clone(), it.update(caller, is_open, purpose)));
+        let (lock, update) =
+            inodes.learn(&found, |it| (it.lock.clone(), it.update_before_reply(caller, is_open, purpose)));
         if update.is_some() {
             self.wait_for_protected(found.ino).await;
         }
@@ -65,7 +66,7 @@ impl Call {
             if is_open {
                 inode.pages.readers.note(caller.tid, Instant::now());
             }
-            let update = inode.update(caller, is_open, purpose);
+            let update = inode.update_before_reply(caller, is_open, purpose);
             update.inspect(|update| inode.note_update(*update, caller));
             Some((
                 inode.newest,
@@ -80,7 +81,7 @@ impl Call {
             }
             sleep(POLL_PAUSE).await;
         };
-        self.notify(found.ino, update, lock).await;
+        self.send_update(found.ino, update, lock).await;
         if let Some(until) = until {
             sleep_until(until.into()).await;
         }
@@ -117,7 +118,7 @@ impl Call {
             let is_taken = mounted.kernel.refresher().is_some_and(|refresher| refresher.refresh(file, LATE_TIME));
             mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_taken, caller));
         };
-        self.with_lock(ino, lock, refresh).await;
+        self.run_blocking_update(ino, lock, refresh).await;
         Ok(())
     }
 
@@ -140,7 +141,7 @@ impl Call {
             inode.note_change(size, self.caller());
             update
         });
-        self.notify(ino, update.flatten(), lock).await;
+        self.send_update(ino, update.flatten(), lock).await;
     }
 
     /// The same for a write through the page cache. The kernel may keep a page locked until the reply, so a
@@ -163,7 +164,7 @@ impl Call {
         let lock = lock.lock_owned().await;
         let (newest, update) =
             inodes.learn(&found, |inode| (inode.newest, inode.prepare_unconditional(&found, caller, is_open)));
-        self.notify(found.ino, update, lock).await;
+        self.send_update(found.ino, update, lock).await;
         inodes.with(found.ino, |inode| inode.note_unconditional(self.tid, time));
         newest
     }
@@ -199,10 +200,10 @@ impl Call {
         let update = self
             .inodes()
             .with(ino, |inode| inode.drop_pages(0).inspect(|update| inode.note_update(*update, self.caller())));
-        self.notify(ino, update.flatten(), lock).await;
+        self.send_update(ino, update.flatten(), lock).await;
         // Older kernels write copies of pages back, and do not wait for those that were on their way already.
-        let ticket = self.mounted.files.overlay().write_arrived(ino, None);
-        ticket.wait_in_queue().await;
+        let pending = self.mounted.files.overlay().write_arrived(ino, None);
+        pending.wait_in_queue().await;
     }
 
     /// Run a change that removes a name of this inode.
@@ -251,7 +252,7 @@ impl Call {
         until.filter(|until| *until > Instant::now())
     }
 
-    async fn notify(&self, ino: Ino, update: Option<Update>, lock: UpdateGuard) {
+    async fn send_update(&self, ino: Ino, update: Option<Update>, lock: UpdateGuard) {
         let Some(Update { drop_from, awaits_readers, discards, extend_to }) = update else { return };
         let caller = self.caller();
         let send = move |mounted: &Mounted| {
@@ -275,12 +276,12 @@ impl Call {
                 inode.note_change(size.unwrap_or(0), caller);
             });
         };
-        self.with_lock(ino, lock, send).await;
+        self.run_blocking_update(ino, lock, send).await;
     }
 
     /// Run an update of the kernel that may wait for pages. It is already recorded, so it has a task of its own: this
     /// one ends if its caller is killed.
-    async fn with_lock(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
+    async fn run_blocking_update(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
             let _ = timeout(PAGE_READS_TIME, mounted.files.overlay().page_reads_ended(ino, u64::MAX)).await;

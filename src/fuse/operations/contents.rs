@@ -12,10 +12,10 @@
 
 use super::call::{Call, typed};
 use super::fencing::PagesError;
-use crate::abi::errno::{Kind, NOT_APPLIED, of_failure};
+use crate::abi::errno::{CallKind, NOT_APPLIED, of_failure};
 use crate::abi::translate;
 use crate::fencing::open_files::Mapper;
-use crate::files::overlay::{Overlay, PageRead, Ticket};
+use crate::files::overlay::{Overlay, PageRead, PendingWrite};
 use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
 use bytes::Bytes;
@@ -75,7 +75,7 @@ impl WriteAt {
     }
 
     /// Register the write with the overlay. Must be called in the order of arrival.
-    pub fn register(self, overlay: &Arc<Overlay>, ino: Ino, length: usize) -> Ticket {
+    pub fn register(self, overlay: &Arc<Overlay>, ino: Ino, length: usize) -> PendingWrite {
         let range = |offset: u64| offset..offset.saturating_add(length as u64);
         match self {
             WriteAt::At(offset) => overlay.write_arrived(ino, Some(range(offset))),
@@ -107,7 +107,7 @@ impl Call {
             self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         }
         let failed = |failure| {
-            let errno = of_failure(&failure, Kind::Query);
+            let errno = of_failure(&failure, CallKind::Query);
             self.note_failed_handle(ino, handle, errno);
             errno
         };
@@ -151,29 +151,29 @@ impl Call {
             Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
         self.before_search(&found).await;
-        let attributes = self.for_kernel(found, purpose).await;
+        let attributes = self.prepare_reply(found, purpose).await;
         self.note_recheck(&attributes);
         Ok(Reported { attributes, caller: self.caller() })
     }
 
-    /// `at`: where the kernel takes the data to go. `ticket`: the result of [`WriteAt::register`].
+    /// `at`: where the kernel takes the data to go. `pending`: the result of [`WriteAt::register`].
     pub async fn write(
         &self,
         at: Position,
         handle: u64,
         target: WriteAt,
         data: Bytes,
-        ticket: Ticket,
+        pending: PendingWrite,
     ) -> Result<u32, Errno> {
         let (ino, length) = (at.ino, u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?);
-        let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_in_queue()).await;
+        let turn = tokio::time::timeout_at(self.deadline.into(), pending.wait_in_queue()).await;
         turn.map_err(|_| NOT_APPLIED)?;
         let command = match target {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
             WriteAt::Pages(offset) => {
                 self.handles().note_written(ino);
-                let pages = ticket.with_newer_writes(offset, data);
+                let pages = pending.with_newer_writes(offset, data);
                 let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
             }
@@ -183,7 +183,7 @@ impl Call {
         }
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
         let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
-        ticket.completed(offset, written.version, written.size, data);
+        pending.completed(offset, written.version, written.size, data);
         self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
         Ok(length)
     }
@@ -223,7 +223,7 @@ impl Call {
                 Err(PagesError::Failed(
                     Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown,
                 )) if !self.is_past_deadline() => {}
-                Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, Kind::Change)),
+                Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, CallKind::Change)),
             }
             tokio::time::sleep(WRITE_BACK_PAUSE).await;
         }
@@ -259,7 +259,7 @@ impl Call {
     /// Without a handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
-        self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
+        self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         if let Some(handle) = handle {
             self.check_worker(ino, handle).await?;
         }
@@ -297,7 +297,7 @@ impl Call {
     async fn change(&self, ino: Ino, handle: Option<u64>, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let Some(handle) = handle else { return self.submit_with(command, body).await };
         let changed = self.submit_unless_fenced(Some((ino, handle)), command, body).await;
-        let changed = changed.map_err(|failure| of_failure(&failure, Kind::Change));
+        let changed = changed.map_err(|failure| of_failure(&failure, CallKind::Change));
         changed.inspect_err(|errno| self.note_failed_handle(ino, handle, *errno))
     }
 
@@ -323,7 +323,7 @@ impl Call {
             return Ok(());
         }
         let capacity = self.proxy().capacity(self.deadline).await;
-        let free = capacity.map_err(|failure| of_failure(&failure, Kind::Change))?.free_bytes;
+        let free = capacity.map_err(|failure| of_failure(&failure, CallKind::Change))?.free_bytes;
         // Space that the file already has, in this range or another, need not be free.
         if free >= length || free.saturating_add(self.attributes(ino).await?.allocated) >= length {
             Ok(())
@@ -394,12 +394,12 @@ impl Call {
         }
         let read =
             self.proxy().read(from.ino, from.offset, length.min(BODY_BYTES_MAX as u64) as u32, self.deadline).await;
-        read.map(Some).map_err(|failure| of_failure(&failure, Kind::Change))
+        read.map(Some).map_err(|failure| of_failure(&failure, CallKind::Change))
     }
 
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
-        let query_error = |failure| of_failure(&failure, Kind::Query);
+        let query_error = |failure| of_failure(&failure, CallKind::Query);
         let ino = self.handles().alias(ino).map_or(ino, |alias| alias.entered);
         let space = match self.usage(ask::space(ino)).await {
             // Nodes of earlier releases have no quotas.

@@ -15,7 +15,7 @@
 //! of its command need nothing here: a mount sends no command for a caller that was killed.
 
 use super::call::Call;
-use crate::abi::errno::{Kind, of_failure};
+use crate::abi::errno::{CallKind, of_failure};
 use crate::callers::lineage::Lineage;
 use crate::fencing::holders::LocalHolder;
 use crate::fencing::losses::IDENTIFY_TIME;
@@ -97,7 +97,7 @@ impl Call {
     /// A handle that has lost its locks must not read either.
     pub(super) async fn may_read(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
         let session = self.session_of_locks(ino, handle).await;
-        session.map(drop).map_err(|failure| of_failure(&failure, Kind::Query))
+        session.map(drop).map_err(|failure| of_failure(&failure, CallKind::Query))
     }
 
     /// Submit a change, if the caller [may write](Call::may_write).
@@ -254,7 +254,7 @@ impl Call {
 impl Mounted {
     /// The file of a lost lock on which this process relies. Blocks.
     fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
-        let is_heir = |holder| self.fencing.is_heir(process, holder, live, self.kernel.refresher());
+        let is_heir = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
         let found = lost.iter().find(|holder| holder.includes(process) || is_heir(holder));
         found.map(|holder| holder.ino)
     }

@@ -44,7 +44,7 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
         let task = mounted.runtime.block_on(async {
             tokio::select! {
                 nameless = mounted.proxy.nameless() => Some(Prune::Nameless(nameless)),
-                () = mounted.files.handles().crowded() => Some(Prune::All),
+                () = mounted.files.handles().wait_for_excess() => Some(Prune::All),
                 _ = &mut ended => None,
             }
         });
@@ -63,7 +63,7 @@ fn prune_nameless(mounted: &Mounted, notifier: &fuser::Notifier, nameless: Vec<I
     let unopened = mounted.files.handles().not_open(nameless);
     for directory in &unopened {
         for name in mounted.files.handles().take_names(*directory) {
-            for node in mounted.kernel.places().ids(*directory) {
+            for node in mounted.kernel.directory_nodes().ids(*directory) {
                 // An error means that the kernel has already forgotten the name.
                 let _ = notifier.inval_entry(node, OsStr::from_bytes(&name));
             }

@@ -19,7 +19,7 @@
 //! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
 
 use super::call::Call;
-use crate::abi::errno::{Kind, of_failure, of_refusal};
+use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::abi::waiting::Signal;
 use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
 use crate::locks::indexes::LMDB_RANGE;
@@ -86,7 +86,7 @@ impl Call {
         let released = tokio::time::timeout_at(self.deadline.into(), self.mounted.locks.wait_for_releases(ino)).await;
         released.map_err(|_| Errno::ETIMEDOUT)?;
         let session = self.proxy().session(self.deadline).await;
-        let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
+        let session = session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
         let holder = if self.mounted.locks.needs_claim(ino, owner) {
             let wanted = LockHolder { session, owner, range, mode, pid: 0 };
@@ -110,18 +110,18 @@ impl Call {
 
     async fn acquire_for_lmdb(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         let (locks, ino) = (&self.mounted.locks, request.ino);
-        let was_turned_away = locks.indexes().take_turned_away(ino, request.handle);
+        let had_conflict = locks.indexes().take_lmdb_conflict(ino, request.handle);
         match (request.mode, request.wait) {
             (LockMode::Exclusive, false) => {
                 locks.indexes().recognize(ino);
                 let acquired = self.acquire(request, signal).await;
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
                     let until = Instant::now() + self.mounted.options.timeout;
-                    locks.indexes().note_turned_away(ino, request.handle, until);
+                    locks.indexes().note_lmdb_conflict(ino, request.handle, until);
                 }
                 acquired
             }
-            (LockMode::Shared, true) if was_turned_away => {
+            (LockMode::Shared, true) if had_conflict => {
                 let message = format!(
                     "process {} cannot open an LMDB database, because another mount has it open; close it there first",
                     self.tid
@@ -139,12 +139,12 @@ impl Call {
             // Without a session, no lock is left.
             match self.mounted.under_claim(self.proxy().live_session(), &request.command()) {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
-                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
         } else if self.mounted.locks.may_be_held_by(request.ino, request.owner) {
             // Not fenced: an unlock is how a program gives up a lost lock.
             let unlocked = self.proxy().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
-            unlocked.map_err(|failure| of_failure(&failure, Kind::Change))?;
+            unlocked.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
         self.mounted.release_unused_claim(request.ino);
@@ -156,16 +156,16 @@ impl Call {
         loop {
             self.wait_for_releases(request, signal).await?;
             match self.try_acquire(request, signal).await {
-                Ok(Outcome::Held) => return Ok(()),
-                Ok(Outcome::Interrupted) => return Err(Errno::EINTR),
-                Ok(Outcome::Retry) => {}
+                Ok(AttemptOutcome::Held) => return Ok(()),
+                Ok(AttemptOutcome::Interrupted) => return Err(Errno::EINTR),
+                Ok(AttemptOutcome::Retry) => {}
                 Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
                 // Another mount has claimed the file. The cluster has no queue for claims.
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
-                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
             if request.wait && signal.initialized() {
                 return Err(Errno::EINTR);
@@ -189,7 +189,7 @@ impl Call {
         }
     }
 
-    async fn try_acquire(&self, request: LockRequest, signal: &Signal) -> Result<Outcome, Failure> {
+    async fn try_acquire(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
         // The new holder would share pages with the former one, and its stores would be dropped with them.
@@ -198,10 +198,10 @@ impl Call {
         let cancels = self.mounted.locks.cancels();
         match self.mounted.locks.begin(request.ino, requester) {
             Begin::Counted => {}
-            Begin::Releasing => return Ok(Outcome::Retry),
+            Begin::Releasing => return Ok(AttemptOutcome::Retry),
             Begin::Reused => {
                 self.mounted.release(request.ino, vec![request.owner]);
-                return Ok(Outcome::Retry);
+                return Ok(AttemptOutcome::Retry);
             }
             Begin::Lapsed => {
                 self.note_harm(Harm::LostLock);
@@ -212,9 +212,9 @@ impl Call {
         let mut attempt = Attempt::start(self, request, requester, deadline);
         let outcome = match attempt.reply().await {
             Ok(Reply::Waiting) => self.await_grant(request, session, cancels, signal).await,
-            Ok(_) => Ok(Outcome::Held),
+            Ok(_) => Ok(AttemptOutcome::Held),
             // The next attempt finds out whether this handle held locks in that session.
-            Err(Failure::Refused(Refusal::SessionEnded)) => Ok(Outcome::Retry),
+            Err(Failure::Refused(Refusal::SessionEnded)) => Ok(AttemptOutcome::Retry),
             Err(failure) => Err(failure),
         };
         attempt.end(&outcome);
@@ -227,7 +227,7 @@ impl Call {
         session: SessionId,
         cancels: u64,
         signal: &Signal,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<AttemptOutcome, Failure> {
         let wait = (request.ino, request.owner, request.range);
         let mut waiter = (!request.is_claimed).then(|| self.proxy().lock_waiter(session, wait));
         // A repeated call queues last, so a program with a fast timer would never get a busy lock.
@@ -242,7 +242,7 @@ impl Call {
                     Some(waiter) => waiter.turn().await,
                     None => tokio::time::sleep(QUERY_INTERVAL).await,
                 }
-                self.standing(request, session).await
+                self.wait_status(request, session).await
             };
             let standing = tokio::select! {
                 biased;
@@ -251,10 +251,10 @@ impl Call {
             };
             match standing {
                 Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
-                    return Ok(Outcome::Held);
+                    return Ok(AttemptOutcome::Held);
                 }
-                Some(LockStatus::Held { .. }) => return self.confirm(request, session, Outcome::Retry).await,
-                Some(LockStatus::Gone) => return Ok(Outcome::Retry),
+                Some(LockStatus::Held { .. }) => return self.confirm(request, session, AttemptOutcome::Retry).await,
+                Some(LockStatus::Gone) => return Ok(AttemptOutcome::Retry),
                 Some(LockStatus::Waiting) | None => {}
             }
         }
@@ -263,7 +263,7 @@ impl Call {
     /// The state of a waiting request; `None`: no answer in time. If the nearest state still shows it as waiting, no
     /// linearizable query is needed. But only a linearizable query can confirm the grant, because a stale state may
     /// show an older lock.
-    async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
+    async fn wait_status(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = ask::lock_status(ino, session, owner, range).query;
         let deadline = Instant::now() + ATTEMPT_TIME;
@@ -286,21 +286,26 @@ impl Call {
         }
     }
 
-    async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
+    async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<AttemptOutcome, Failure> {
         self.mounted.locks.count_cancel();
         match self.submit_about_wait(request, request.cancel(), session).await? {
-            Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(Outcome::Held),
-            Reply::Locked { .. } => self.confirm(request, session, Outcome::Interrupted).await,
-            _ => Ok(Outcome::Interrupted),
+            Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(AttemptOutcome::Held),
+            Reply::Locked { .. } => self.confirm(request, session, AttemptOutcome::Interrupted).await,
+            _ => Ok(AttemptOutcome::Interrupted),
         }
     }
 
     /// The wait has ended and its owner holds the range. But the wait may have been cancelled for another thread of the
     /// owner, which held the range before, perhaps in another mode. So request the lock again without waiting. On a
     /// conflict this returns `otherwise`.
-    async fn confirm(&self, request: LockRequest, session: SessionId, otherwise: Outcome) -> Result<Outcome, Failure> {
+    async fn confirm(
+        &self,
+        request: LockRequest,
+        session: SessionId,
+        otherwise: AttemptOutcome,
+    ) -> Result<AttemptOutcome, Failure> {
         match self.submit_about_wait(request, LockRequest { wait: false, ..request }.command(), session).await {
-            Ok(_) => Ok(Outcome::Held),
+            Ok(_) => Ok(AttemptOutcome::Held),
             Err(Failure::Refused(Refusal::LockConflict)) => Ok(otherwise),
             // The lock may be held nevertheless.
             Err(_) => Err(Failure::Unknown),
@@ -333,7 +338,7 @@ impl Call {
 }
 
 /// The result of one attempt to get a lock.
-enum Outcome {
+enum AttemptOutcome {
     Held,
     /// Cancelled because of a signal. No lock was granted.
     Interrupted,
@@ -369,10 +374,10 @@ impl Attempt {
 
     /// Record the outcome in the lock table. If the outcome of a waiting request is unknown, nothing is recorded:
     /// another attempt follows, and dropping this one undoes it first.
-    fn end(&mut self, outcome: &Result<Outcome, Failure>) {
+    fn end(&mut self, outcome: &Result<AttemptOutcome, Failure>) {
         let holds = match outcome {
-            Ok(Outcome::Held) => true,
-            Ok(Outcome::Interrupted | Outcome::Retry) => false,
+            Ok(AttemptOutcome::Held) => true,
+            Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => false,
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => false,
             Err(_) if self.request.wait => return,
             Err(_) => true,

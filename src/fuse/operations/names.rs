@@ -14,7 +14,7 @@
 
 use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
-use crate::abi::errno::{Kind, of_failure};
+use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::files::handles::{LookupGuard, OpenGuard};
@@ -82,7 +82,7 @@ impl Call {
         let Location { mut parent, name } = at.clone();
         self.check_lookup(parent).await?;
         if let Some(alias) = self.handles().alias(parent) {
-            match Box::pin(self.successor(alias)).await? {
+            match Box::pin(self.real_directory(alias)).await? {
                 Some(real) => parent = real,
                 None => return Box::pin(self.lookup_in_alias(alias, name)).await.map(Some),
             }
@@ -91,7 +91,7 @@ impl Call {
         let query = Query::Lookup { parent, name };
         let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
             Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
-                return Box::pin(self.lookup_list(parent)).await.map(Some);
+                return Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some);
             }
             Err(Errno::ENOENT) => return if self.after_lookup(at, None).await { Ok(None) } else { Err(Errno::ENOENT) },
             answer => typed(answer?)?,
@@ -99,7 +99,7 @@ impl Call {
         self.mounted.locks.indexes().record(found.ino, at.name.as_bytes());
         let entry = self.entry(found).await?;
         let may_cache_name = self.after_lookup(at, Some(&found)).await;
-        let may_cache_attributes = !(may_cache_name && self.must_ask_again());
+        let may_cache_attributes = !(may_cache_name && self.has_several_threads());
         Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
     }
 
@@ -121,7 +121,7 @@ impl Call {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.handles().count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
         Ok(Entry {
-            attributes: self.for_kernel(attributes, Purpose::Unknown).await,
+            attributes: self.prepare_reply(attributes, Purpose::Unknown).await,
             query: None,
             lookup,
             may_cache_name: false,
@@ -132,7 +132,7 @@ impl Call {
     /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.
     async fn by_number(&self, ino: Ino) -> Result<Attributes, Errno> {
         let found = self.attributes(ino).await?;
-        let is_deleted = found.nlink == 0 && !self.handles().is_held(ino);
+        let is_deleted = found.nlink == 0 && !self.handles().is_in_use(ino);
         if is_deleted { Err(Errno::ESTALE) } else { Ok(found) }
     }
 
@@ -190,7 +190,7 @@ impl Call {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
-                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
                     self.after_name_change(&[(&location, None)]).await;
                     return Ok(());
@@ -231,7 +231,7 @@ impl Call {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
-                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
                     let exchanged = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange);
                     self.note_rename(moved.ino, &to, [from_node, to_node]);
@@ -246,7 +246,7 @@ impl Call {
     }
 
     fn note_rename(&self, ino: Ino, to: &Location, [from_node, to_node]: [INodeNo; 2]) {
-        self.mounted.kernel.places().note_rename(ino, from_node, to_node);
+        self.mounted.kernel.directory_nodes().note_rename(ino, from_node, to_node);
         self.inodes().with(ino, |inode| inode.note_move());
         self.mounted.files.drafts().note_rename(ino);
         // A program may open the new name without a lookup.
@@ -262,7 +262,7 @@ impl Call {
                 self.open_existing(&location, flags).await
             }
             outcome => {
-                let reply = outcome.map_err(|failure| of_failure(&failure, Kind::Change))?;
+                let reply = outcome.map_err(|failure| of_failure(&failure, CallKind::Change))?;
                 let made: Attributes = typed(reply)?;
                 self.mounted.locks.indexes().record(made.ino, location.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
@@ -317,7 +317,7 @@ impl Call {
         // not ask such a mount about orphans.
         if self.mounted.options.freshness != Freshness::Nearest {
             let session = self.proxy().session(self.deadline).await;
-            session.map_err(|failure| of_failure(&failure, Kind::Query))?;
+            session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
         }
         self.handles().open(ino).ok_or(Errno::ESTALE)
     }

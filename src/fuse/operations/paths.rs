@@ -23,7 +23,7 @@ impl Call {
         };
         // Boxed: most requests do not need these futures.
         if has_new_permissions {
-            Box::pin(names.ended(doubted)).await;
+            Box::pin(names.wait_until_ended(doubted)).await;
         } else if !doubted.is_empty() {
             Box::pin(self.right_or_ended(names, doubted)).await;
         }
@@ -34,7 +34,7 @@ impl Call {
             for id in &doubted {
                 let Some(name) = names.grants().get(*id).cloned() else { continue };
                 if !self.is_right(&name).await {
-                    names.ended(vec![*id]).await;
+                    names.wait_until_ended(vec![*id]).await;
                 }
             }
         };
@@ -42,7 +42,7 @@ impl Call {
         tokio::select! {
             biased;
             () = check_each => {}
-            () = names.ended(doubted.clone()) => {}
+            () = names.wait_until_ended(doubted.clone()) => {}
         }
     }
 
@@ -59,7 +59,7 @@ impl Call {
             if found.kind == FileKind::Directory {
                 // The kernel may be about to move the directory. A late reply would give its time to the new name.
                 let old = names.grants().elsewhere(found.ino, &at);
-                Box::pin(names.ended(old)).await;
+                Box::pin(names.wait_until_ended(old)).await;
             }
             return false;
         }
@@ -69,7 +69,7 @@ impl Call {
             return false;
         }
         let is_directory = found.is_some_and(|found| found.kind == FileKind::Directory);
-        if !is_directory && self.must_ask_again() {
+        if !is_directory && self.has_several_threads() {
             return false;
         }
         let Some(id) = names.grant(name, self.caller()) else { return false };
@@ -83,7 +83,7 @@ impl Call {
     /// Whether the caller may cache a name only if its system call then sends another request. If one of several
     /// [threads](crate::callers::threads) goes on to compute, that request is its only proof of progress. So such a caller
     /// caches only names of directories, whose attributes it needs to continue its path.
-    pub fn must_ask_again(&self) -> bool {
+    pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
 
@@ -103,7 +103,7 @@ impl Call {
     async fn follow_kernel(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
         let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
         // A late reply would give its time to the changed name.
-        names.processed(ids.clone()).await;
+        names.wait_until_processed(ids.clone()).await;
         for (id, to) in grants {
             let Some(to) = to else { continue };
             let Some(moved) = names.grants().copy(id, to) else { continue };
@@ -111,7 +111,7 @@ impl Call {
             tokio::select! {
                 biased;
                 true = is_kept => {}
-                () = names.ended(vec![moved]) => {}
+                () = names.wait_until_ended(vec![moved]) => {}
             }
         }
         // The kernel updates only one of several copies of a directory.
@@ -157,7 +157,7 @@ impl Call {
 
     /// The root of a mount of a subdirectory can become another directory without any change of this one.
     fn has_one_node(&self, ino: Ino) -> bool {
-        self.mounted.kernel.places().is_at_rest(ino) && !self.mounted.root.is_followed(ino)
+        self.mounted.kernel.directory_nodes().has_one_stable_node(ino) && !self.mounted.root.is_followed(ino)
     }
 }
 

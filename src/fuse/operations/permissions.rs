@@ -4,7 +4,7 @@
 //! accepted, and another mount may have changed them since.
 
 use super::call::{Call, typed};
-use crate::abi::errno::{Kind, of_failure};
+use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::OPENS_TO_EXECUTE;
 use crate::callers::mounts;
 use crate::callers::rights::{self, EXECUTE, READ, WRITE};
@@ -193,7 +193,7 @@ impl Call {
             return Ok(());
         }
         let nearest = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
-        let nearest = nearest.map_err(|failure| of_failure(&failure, Kind::Change)).and_then(typed)?;
+        let nearest = nearest.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
         if !is_restricted(&nearest, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());
         }

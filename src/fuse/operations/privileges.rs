@@ -10,7 +10,7 @@
 use super::call::Call;
 use super::permissions::NOBODY;
 use crate::callers::rights;
-use crate::files::handles::Giver;
+use crate::files::handles::PrivilegeSetter;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{AllocateMode, AttributeChanges, Attributes, CAPABILITIES, Command, FileKind, Ino, XattrMode};
@@ -38,12 +38,12 @@ impl Call {
     /// The caller has set this extended attribute.
     pub fn note_xattr_set(&self, ino: Ino, name: &OsStr) {
         if name.as_bytes() == CAPABILITIES && self.handles().is_nameless(ino) {
-            self.handles().replace_giver(ino, Some(self.giver()));
+            self.handles().replace_privilege_setter(ino, Some(self.privilege_setter()));
         }
     }
 
-    fn giver(&self) -> Giver {
-        Giver { tid: self.tid, uid: self.credentials.uid }
+    fn privilege_setter(&self) -> PrivilegeSetter {
+        PrivilegeSetter { tid: self.tid, uid: self.credentials.uid }
     }
 
     /// Change any attributes, including the size. `keeps_setuid`: the kernel's decision for a truncation.
@@ -56,8 +56,8 @@ impl Call {
     ) -> Result<Attributes, Errno> {
         let _resize = self.begin_resize(ino, changes.size.unwrap_or(0));
         self.check_set_attributes(ino, &changes).await?;
-        let (giver, sets_mode) = (self.giver(), changes.mode.is_some());
-        let is_copy_up = self.handles().replace_giver(ino, None) == Some(giver);
+        let (privilege_setter, sets_mode) = (self.privilege_setter(), changes.mode.is_some());
+        let is_copy_up = self.handles().replace_privilege_setter(ino, None) == Some(privilege_setter);
         let capabilities = if is_copy_up { self.keep_privileges(ino, &mut changes).await? } else { None };
 
         // A request without changes is all that FUSE sends of the kernel's demand to drop privileges before a write.
@@ -77,7 +77,7 @@ impl Call {
         // Special files have a name, but their privileges have no effect.
         let is_special = !matches!(changed.kind, FileKind::File | FileKind::Directory);
         if sets_mode && (is_special || call.handles().is_nameless(ino)) {
-            call.handles().replace_giver(ino, Some(giver));
+            call.handles().replace_privilege_setter(ino, Some(privilege_setter));
         }
         Ok(changed)
     }

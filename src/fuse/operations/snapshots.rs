@@ -22,7 +22,7 @@ use std::collections::HashSet;
 
 impl Call {
     /// `.snapshots` in a live directory that has no such entry.
-    pub(super) async fn lookup_list(&self, directory: Ino) -> Result<Entry, Errno> {
+    pub(super) async fn lookup_snapshots_directory(&self, directory: Ino) -> Result<Entry, Errno> {
         let tid = self.tid;
         let uid = self.credentials.uid;
         let access = self.mounted.options.snapshots;
@@ -43,12 +43,12 @@ impl Call {
         if is_in_the_way || created.is_some_and(|name| name == SNAPSHOTS) {
             return Err(Errno::ENOENT);
         }
-        self.alias_entry(Alias::of_list(directory), self.as_list(live)).await
+        self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
     }
 
     pub(super) async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
         let query = Query::Lookup { parent: parent.ino, name: name.clone() };
-        let found: Attributes = if parent.is_list() {
+        let found: Attributes = if parent.is_snapshots_directory() {
             let snapshot = self.snapshots(parent.ino).await?.into_iter().find(|snapshot| snapshot.name == name);
             let directory = snapshot.ok_or(Errno::ENOENT)?.directory;
             self.check_former_parents(directory.ino).await?;
@@ -100,9 +100,9 @@ impl Call {
 
     pub(super) async fn query_alias(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
         match query.about(alias.ino) {
-            query if alias.is_list() => self.query_list(alias, query).await,
+            query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
             Query::Parent { ino } if ino.live() == alias.entered => {
-                Ok(Answer::Attributes(self.as_list(self.cluster_attributes(alias.entered).await?)))
+                Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
             }
             Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
             query @ Query::ListXattrs { .. } => {
@@ -116,9 +116,11 @@ impl Call {
         }
     }
 
-    async fn query_list(&self, list: Alias, query: Query) -> Result<Answer, Errno> {
+    async fn query_snapshots_directory(&self, list: Alias, query: Query) -> Result<Answer, Errno> {
         Ok(match query {
-            Query::Attributes { ino } => Answer::Attributes(self.as_list(self.cluster_attributes(ino).await?)),
+            Query::Attributes { ino } => {
+                Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(ino).await?))
+            }
             Query::Parent { ino } => Answer::Attributes(self.cluster_attributes(ino).await?),
             Query::ReadDirectory { ino, after, .. } => {
                 let entry = |snapshot: SnapshotEntry| DirectoryEntry {
@@ -139,7 +141,7 @@ impl Call {
     pub(super) fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let Some(alias) = self.handles().alias(query.inode()?) else { return self.cached(query) };
         let answer = self.cached(&query.about(alias.ino))?;
-        if alias.is_list() {
+        if alias.is_snapshots_directory() {
             return None;
         }
         Some(answer.map(|answer| answer.map_attributes(|found| shown(alias, found))))
@@ -152,25 +154,25 @@ impl Call {
 
     /// An inode that a request changes. In place of `.snapshots` itself, a real directory is created: `rsync` and `git`
     /// take it for the one that they wanted to create.
-    pub async fn changed(&self, number: INodeNo) -> Result<Ino, Errno> {
-        if let Some(list) = self.handles().alias(self.ino(number)).filter(|alias| alias.is_list()) {
+    pub async fn ino_to_change(&self, number: INodeNo) -> Result<Ino, Errno> {
+        if let Some(list) = self.handles().alias(self.ino(number)).filter(|alias| alias.is_snapshots_directory()) {
             Box::pin(self.make_real(list.ino)).await?;
         }
-        self.live(number).await
+        self.live_ino(number).await
     }
 
     /// An inode that must not be one of snapshots.
-    pub async fn live(&self, number: INodeNo) -> Result<Ino, Errno> {
+    pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
-        let real = Box::pin(self.successor(alias)).await?.ok_or(Errno::EROFS)?;
+        let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
         self.before_hidden_change(real).await;
         Ok(real)
     }
 
     /// The real directory that has taken the place of this `.snapshots`, for programs that still have that open. The
     /// kernel has not checked its permissions, so others than its owner and root must look it up again.
-    pub(super) async fn successor(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
-        if !alias.is_list() {
+    pub(super) async fn real_directory(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
+        if !alias.is_snapshots_directory() {
             return Ok(None);
         }
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
@@ -191,7 +193,7 @@ impl Call {
         let above = self.cluster_attributes(parent).await?;
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
         self.check_access(&above, WRITE | EXECUTE).await?;
-        let Attributes { mode, uid, gid, .. } = self.as_list(above);
+        let Attributes { mode, uid, gid, .. } = self.as_snapshots_directory(above);
         let real: Attributes =
             match self.submit(Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 }).await {
                 Err(Errno::EEXIST) => return Ok(()),
@@ -224,10 +226,16 @@ impl Call {
     }
 
     /// The attributes of `.snapshots` in this live directory.
-    fn as_list(&self, live: Attributes) -> Attributes {
+    fn as_snapshots_directory(&self, live: Attributes) -> Attributes {
         let users = if self.mounted.options.snapshots == SnapshotAccess::All { 0o777 } else { 0o700 };
         let uid = if self.mounted.options.snapshots == SnapshotAccess::Root { 0 } else { live.uid };
-        Attributes { ino: Alias::of_list(live.ino).number(), uid, mode: (live.mode | 0o555) & users, nlink: 1, ..live }
+        Attributes {
+            ino: Alias::of_snapshots_directory(live.ino).number(),
+            uid,
+            mode: (live.mode | 0o555) & users,
+            nlink: 1,
+            ..live
+        }
     }
 }
 

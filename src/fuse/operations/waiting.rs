@@ -10,7 +10,7 @@ use super::call::{Call, typed};
 use super::contents::Reported;
 use super::names::Opened;
 use super::permissions::ACCESS_LIST;
-use crate::abi::errno::{Kind, of_failure};
+use crate::abi::errno::{CallKind, of_failure};
 use crate::callers::mounts;
 use crate::callers::rights::READ;
 use crate::mounted::Mounted;
@@ -69,7 +69,10 @@ impl Mounted {
         }
         for asked in REMEMBERED_XATTRS.map(RootXattr::Value).into_iter().chain([RootXattr::Names]) {
             let answer = call.proxy().peek(question(asked, root).query, call.deadline).await;
-            outage.note_root_xattr(asked, &answer.map_err(|failure| of_failure(&failure, Kind::Query)).and_then(typed));
+            outage.note_root_xattr(
+                asked,
+                &answer.map_err(|failure| of_failure(&failure, CallKind::Query)).and_then(typed),
+            );
         }
         if let Ok(capacity) = call.capacity(root).await {
             outage.note_capacity(root, capacity);

@@ -15,7 +15,7 @@
 //!   IMA) may refuse its own names. Without a module, these attributes are plain data, as on a local disk.
 
 use super::call::Call;
-use crate::abi::errno::{Kind, of_failure, of_refusal};
+use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::abi::translate;
 use crate::callers::rights;
 use crate::files::staged::ContentKey;
@@ -129,7 +129,7 @@ impl Call {
     /// The kernel executes a script only for a moment, to find its interpreter.
     async fn is_script(&self, ino: Ino) -> Result<bool, Errno> {
         let start = self.proxy().read(self.cluster_ino(ino), 0, 2, self.deadline).await;
-        Ok(start.map_err(|failure| of_failure(&failure, Kind::Change))? == "#!")
+        Ok(start.map_err(|failure| of_failure(&failure, CallKind::Change))? == "#!")
     }
 
     fn content_key(&self, ino: Ino, id: &[u8]) -> ContentKey {
@@ -147,7 +147,7 @@ impl Call {
         }
         let sender = self.sender().await?;
         let staged = self.proxy().stage_content(sender, &content).await;
-        let staged = staged.map_err(|failure| of_failure(&failure, Kind::Change))?;
+        let staged = staged.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         // The upload may have taken seconds.
         self.check_swap(ino, expected).await?;
         let pieces = staged.iter().map(InUse::ino).collect();
@@ -160,7 +160,7 @@ impl Call {
 
     /// The sender of a change that takes several commands. Fails if the caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
-        let failed = |failure| of_failure(&failure, Kind::Change);
+        let failed = |failure| of_failure(&failure, CallKind::Change);
         let session = match self.may_write(None).await.map_err(failed)?.session() {
             Some(session) => session,
             None => self.proxy().session(self.deadline).await.map_err(failed)?,
@@ -173,7 +173,7 @@ impl Call {
     async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
         self.before_hidden_change(directory).await;
-        let failed = |failure| of_failure(&failure, Kind::Change);
+        let failed = |failure| of_failure(&failure, CallKind::Change);
         let (sender, checks) = (self.sender().await?, transaction.checks.len());
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),

@@ -56,19 +56,19 @@ impl Replayed {
         let mounted = &self.0.mounted;
         self.change_names(&[(mounted.ino(from), name), (mounted.ino(to), new_name)])?;
         if let Some(moved) = mounted.replay.shown(mounted.ino(from), &translate::name(name)?).flatten() {
-            mounted.kernel.places().note_rename(moved, from, to);
+            mounted.kernel.directory_nodes().note_rename(moved, from, to);
         }
         Ok(())
     }
 
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
         let ino = self.0.current_ino(number).await?;
-        let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;
+        let found = self.0.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
         Ok(Reported { attributes: with_a_name(found), caller: self.0.caller() })
     }
 
     pub async fn set_attributes(self, ino: Ino) -> Result<Attributes, Errno> {
-        let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;
+        let found = self.0.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
         self.0.mounted.replay.note_changed(ino);
         Ok(with_a_name(self.0.before_unconditional_reply(found, LATE_TIME).await))
     }

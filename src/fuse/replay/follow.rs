@@ -6,7 +6,7 @@
 use super::calls::NOT_THE_MOUNT;
 use super::plan::{Planner, ReplayStep};
 use super::process::ReplayProcess;
-use super::restores::{Restores, Shown};
+use super::restores::{Restores, Translation};
 use crate::mount::table;
 use crate::mounted::Mounted;
 use bytes::Bytes;
@@ -95,10 +95,12 @@ impl Follower {
             for event in merged(&events) {
                 self.mounted.replay.note_replayed(Some(LogIndex(event.index.0.saturating_sub(1))));
                 let is_late = behind + answered.elapsed() > LATE_AFTER;
-                self.has_gap |= !match self.restores.show(event) {
-                    Shown::Nothing => true,
-                    Shown::Event(event) => self.replay(&event, is_late).await,
-                    Shown::Entries(event, of) => self.replay(&event, is_late).await && self.create_entries(&of).await,
+                self.has_gap |= !match self.restores.translate(event) {
+                    Translation::Nothing => true,
+                    Translation::Event(event) => self.replay(&event, is_late).await,
+                    Translation::Entries(event, of) => {
+                        self.replay(&event, is_late).await && self.create_entries(&of).await
+                    }
                 };
             }
             let handles = self.mounted.files.handles();

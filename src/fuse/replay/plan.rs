@@ -42,7 +42,7 @@ pub struct Planner<'a> {
 }
 
 /// A name of an event, as it is now.
-struct Place {
+struct EventName {
     at: At,
     location: Location,
     present: Option<Attributes>,
@@ -66,10 +66,10 @@ impl Planner<'_> {
             EventKind::Rename { from } => Some(self.place(from).await?),
             _ => return self.change_inode(event, place).await,
         };
-        let places: Vec<&Place> = from.iter().chain([&place]).collect();
-        let in_use: Vec<&Place> = places.iter().copied().filter(|place| self.used(place).is_some()).collect();
+        let places: Vec<&EventName> = from.iter().chain([&place]).collect();
+        let in_use: Vec<&EventName> = places.iter().copied().filter(|place| self.used(place).is_some()).collect();
         let is_open = |it: Attributes| it.kind != FileKind::Directory && self.mounted.files.handles().is_open(it.ino);
-        let is_harmed = |place: &&Place| is_late && place.present.is_some_and(is_open) || self.is_mounted_on(place);
+        let is_harmed = |place: &&EventName| is_late && place.present.is_some_and(is_open) || self.is_mounted_on(place);
         if in_use.iter().any(is_harmed) {
             let directories = places.iter().filter(|place| place.detour.is_none());
             let directories = directories.map(|place| Syscall::Touch(place.at.directory.clone()));
@@ -111,7 +111,7 @@ impl Planner<'_> {
     fn change_names(
         &self,
         event: &Event,
-        (from, place): (Option<&Place>, &Place),
+        (from, place): (Option<&EventName>, &EventName),
         is_last_try: bool,
     ) -> Vec<ReplayStep> {
         let (at, is_directory) = (place.at.clone(), event.file == FileKind::Directory);
@@ -140,7 +140,7 @@ impl Planner<'_> {
     }
 
     /// The watchers of the directory get the event with the name of that time, those of the inode wherever it is now.
-    async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<ReplayStep>, Failure> {
+    async fn change_inode(&self, event: &Event, place: EventName) -> Result<Vec<ReplayStep>, Failure> {
         let call = |path, found: Option<Attributes>| match event.kind {
             EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File) => None,
             EventKind::Close => Some(Syscall::Close(path)),
@@ -164,19 +164,19 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    async fn place(&self, site: &Site) -> Result<Place, Failure> {
+    async fn place(&self, site: &Site) -> Result<EventName, Failure> {
         let (parent, name) = (self.directory(site), site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
         let location =
             |parent, name: &[u8]| Name::new(name).map(|name| Location { parent, name }).or(Err(Refusal::Invalid));
         if let Some(directory) = self.path_of(parent).await? {
             let location = location(parent, name)?;
             let present = self.find(Query::Lookup { parent, name: location.name.clone() }).await?;
-            return Ok(Place { at: At { directory, name: name.into() }, location, present, detour: None });
+            return Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None });
         }
         let made_up = format!("{PROBE}-{}", parent.0);
         let parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(true) };
         let detour = Some((location(self.mounted.root.ino(), made_up.as_bytes())?, Some(parent)));
-        Ok(Place {
+        Ok(EventName {
             at: At { directory: made_up.into(), name: name.into() },
             location: location(parent, name)?,
             present: None,
@@ -208,19 +208,19 @@ impl Planner<'_> {
     }
 
     /// The present inode at a name, if programs may be using it.
-    fn used(&self, place: &Place) -> Option<Attributes> {
+    fn used(&self, place: &EventName) -> Option<Attributes> {
         place.present.filter(|present| self.is_known(present.ino))
     }
 
     /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount.
-    fn is_mounted_on(&self, place: &Place) -> bool {
+    fn is_mounted_on(&self, place: &EventName) -> bool {
         let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
         let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
         points.flatten().any(|part| part.as_bytes() == place.at.name)
     }
 }
 
-impl Place {
+impl EventName {
     fn step(&self, call: Syscall, shown: Option<Ino>) -> ReplayStep {
         ReplayStep { call, names: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
     }

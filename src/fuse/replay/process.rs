@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 /// How long one call may take. Its requests may wait for an election.
-const ORDER_TIME: Duration = Duration::from_secs(20);
+const CALL_TIME: Duration = Duration::from_secs(20);
 
 /// It ends with its input, so also when the mount's process is killed.
 pub struct ReplayProcess {
@@ -42,9 +42,7 @@ impl ReplayProcess {
         let mut line = serde_json::to_string(call)? + "\n";
         self.calls.write_all(line.as_bytes()).await?;
         line.clear();
-        timeout(ORDER_TIME, self.calls.read_line(&mut line))
-            .await
-            .map_err(|_| Error::other("it does not answer"))??;
+        timeout(CALL_TIME, self.calls.read_line(&mut line)).await.map_err(|_| Error::other("it does not answer"))??;
         // The kernel has processed the reply, so those with a larger size need not wait any longer.
         if let Some(ino) = self.mounted.replay.take_changed() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));

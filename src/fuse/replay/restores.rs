@@ -14,7 +14,7 @@ const RESTORES_MAX: usize = 4096;
 #[derive(Default)]
 pub struct Restores(HashMap<Bytes, Option<Ino>>);
 
-pub enum Shown {
+pub enum Translation {
     Nothing,
     Event(Event),
     /// This event, and then the creation of all entries of this directory.
@@ -22,7 +22,7 @@ pub enum Shown {
 }
 
 impl Restores {
-    pub fn show(&mut self, event: &Event) -> Shown {
+    pub fn translate(&mut self, event: &Event) -> Translation {
         let mut event = event.clone();
         let Some((target, below)) = split(&event.site.path) else {
             if let EventKind::Rename { from } = &event.kind
@@ -33,12 +33,12 @@ impl Restores {
             } else if let (EventKind::Rescan, Some(exchanged)) = (&event.kind, self.0.get_mut(&event.site.path)) {
                 *exchanged = Some(event.ino);
             }
-            return Shown::Event(event);
+            return Translation::Event(event);
         };
         if let EventKind::Rename { from } = &event.kind
             && split(&from.path).is_none()
         {
-            return Shown::Event(Event { kind: EventKind::Remove, site: from.clone(), deleted: None, ..event });
+            return Translation::Event(Event { kind: EventKind::Remove, site: from.clone(), deleted: None, ..event });
         }
         let exchanged = self.0.get(&target).copied().flatten();
         match (&event.kind, below.iter().filter(|byte| **byte == b'/').count(), exchanged) {
@@ -47,17 +47,17 @@ impl Restores {
                     self.0.clear();
                 }
                 self.0.insert(target, None);
-                Shown::Nothing
+                Translation::Nothing
             }
             (EventKind::Remove, 0, _) => match self.0.remove(&target).flatten() {
-                Some(directory) => Shown::Entries(event, Site { directory, path: target }),
-                None => Shown::Event(event),
+                Some(directory) => Translation::Entries(event, Site { directory, path: target }),
+                None => Translation::Event(event),
             },
             (EventKind::Remove, 1, Some(directory)) => {
-                Shown::Event(Event { site: Site { directory, path: [target, below].concat().into() }, ..event })
+                Translation::Event(Event { site: Site { directory, path: [target, below].concat().into() }, ..event })
             }
-            (EventKind::Remove | EventKind::Rename { .. }, ..) => Shown::Event(event),
-            _ => Shown::Nothing,
+            (EventKind::Remove | EventKind::Rename { .. }, ..) => Translation::Event(event),
+            _ => Translation::Nothing,
         }
     }
 }

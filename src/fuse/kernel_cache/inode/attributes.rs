@@ -1,6 +1,6 @@
 //! Whether the kernel has taken the attributes and permissions in a reply, and may cache them.
 
-use super::known::{Accepted, KernelInode, Steadiness};
+use super::known::{DecisiveAttributes, KernelInode, Steadiness};
 use super::replies::Caller;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME, SETTLE_TIME};
 use keelfs_fs::Attributes;
@@ -11,8 +11,8 @@ impl KernelInode {
     /// time after which it will accept the reply to the caller's next request.
     pub fn note_reply(&mut self, caller: Caller, is_discarded: bool) -> Option<Instant> {
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
-        let (newest, new) = (self.newest, Accepted::of(&self.newest));
-        self.size.most = self.size.most.max(new.size);
+        let (newest, new) = (self.newest, DecisiveAttributes::of(&self.newest));
+        self.size.upper_bound = self.size.upper_bound.max(new.size);
         let needs_reply = self.needs_reply();
         let quiet = self.replies.invalidating.until(caller).filter(|_| needs_reply);
         if needs_reply {
@@ -24,14 +24,14 @@ impl KernelInode {
                 quiet.map_or(Duration::ZERO, |quiet| quiet - self.now) + PROCESS_TIME,
             );
         }
-        let least_size = self.size.least.min(new.size);
+        let least_size = self.size.lower_bound.min(new.size);
         let is_accepted = !needs_reply || (quiet.is_none() && !is_discarded);
         if is_accepted {
             self.accept(&newest);
         }
         // An older reply that is still unprocessed may make the kernel discard this one.
         if !is_accepted || self.replies.outdated.until(caller).is_some() {
-            self.size.least = least_size;
+            self.size.lower_bound = least_size;
         }
         quiet
     }
@@ -49,7 +49,7 @@ impl KernelInode {
             self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
         }
         if self.caching.is_settled {
-            self.size.most = self.accepted.size;
+            self.size.upper_bound = self.accepted.size;
         }
         self.caching.is_created |= drops_acls;
         if drops_acls && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {

@@ -10,7 +10,7 @@ use std::time::Instant;
 pub struct KernelInode {
     /// The newest attributes that the mount has seen. It never replies with older ones.
     pub newest: Attributes,
-    pub(super) accepted: Accepted,
+    pub(super) accepted: DecisiveAttributes,
     /// Somebody else has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
     pub size: Size,
@@ -27,9 +27,9 @@ pub struct KernelInode {
 #[cfg_attr(test, derive(Clone))]
 pub struct Size {
     /// The kernel's size is at least this. It is below the accepted one after a reply that may have been discarded.
-    pub(super) least: u64,
+    pub(super) lower_bound: u64,
     /// And at most this, also after the replies in flight.
-    pub(super) most: u64,
+    pub(super) upper_bound: u64,
     /// The size in the last reply that the kernel never discards.
     pub(super) unconditional: u64,
     /// The reply to the [refresher](crate::kernel_cache::refresher), while it is at work.
@@ -70,7 +70,7 @@ pub struct Caching {
     pub(super) acl_reads: u32,
 }
 
-/// Whether the kernel certainly has the newest [`Accepted`] attributes, whichever replies it discards.
+/// Whether the kernel certainly has the newest [`DecisiveAttributes`] attributes, whichever replies it discards.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) enum Steadiness {
     #[default]
@@ -90,7 +90,7 @@ pub(super) struct NameUse {
 
 /// The attributes on which the kernel bases its own decisions.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Accepted {
+pub(super) struct DecisiveAttributes {
     pub(super) permissions: (u32, u32, u32),
     pub(super) nlink: u32,
     pub(super) size: u64,
@@ -121,8 +121,8 @@ pub struct Update {
 
 impl KernelInode {
     pub fn new(found: &Attributes, now: Instant) -> KernelInode {
-        let (accepted, (pages, caching, replies, lock)) = (Accepted::of(found), Default::default());
-        let size = Size { least: accepted.size, most: accepted.size, ..Size::default() };
+        let (accepted, (pages, caching, replies, lock)) = (DecisiveAttributes::of(found), Default::default());
+        let size = Size { lower_bound: accepted.size, upper_bound: accepted.size, ..Size::default() };
         KernelInode {
             newest: *found,
             accepted,
@@ -146,7 +146,7 @@ impl KernelInode {
     pub fn learn(&mut self, found: &Attributes) {
         // A queued change has its time, but no index yet.
         if (found.ctime, found.change) >= (self.newest.ctime, self.newest.change) && *found != self.newest {
-            self.note_difference(Accepted::of(&self.newest), Accepted::of(found));
+            self.note_difference(DecisiveAttributes::of(&self.newest), DecisiveAttributes::of(found));
             (self.newest, self.caching.sent, self.caching.is_settled) = (*found, None, false);
             self.replies.outdated = self.replies.all;
         }
@@ -159,23 +159,23 @@ impl KernelInode {
 
     /// Whether the kernel lacks something that no notification can tell it.
     pub(super) fn needs_reply(&self) -> bool {
-        let (old, new) = (self.accepted, Accepted::of(&self.newest));
+        let (old, new) = (self.accepted, DecisiveAttributes::of(&self.newest));
         old.permissions != new.permissions || old.nlink != new.nlink || old.size > new.size
     }
 
     /// The kernel is about to take these attributes.
     pub(super) fn accept(&mut self, replied: &Attributes) {
-        self.accepted = Accepted::of(replied);
-        self.size.least = self.accepted.size;
-        self.note_difference(self.accepted, Accepted::of(&self.newest));
+        self.accepted = DecisiveAttributes::of(replied);
+        self.size.lower_bound = self.accepted.size;
+        self.note_difference(self.accepted, DecisiveAttributes::of(&self.newest));
     }
 }
 
-impl Accepted {
-    pub(super) fn of(inode: &Attributes) -> Accepted {
+impl DecisiveAttributes {
+    pub(super) fn of(inode: &Attributes) -> DecisiveAttributes {
         // The kernel does nothing with the size and the links of a directory, which change with each entry.
         let nlink = if inode.kind == FileKind::Directory { 0 } else { inode.nlink };
         let size = if inode.kind == FileKind::File { inode.size } else { 0 };
-        Accepted { permissions: (inode.mode, inode.uid, inode.gid), nlink, size }
+        DecisiveAttributes { permissions: (inode.mode, inode.uid, inode.gid), nlink, size }
     }
 }

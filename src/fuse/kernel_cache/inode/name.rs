@@ -1,6 +1,6 @@
 //! Whether the kernel may [cache](crate::kernel_cache::names) the name of an inode.
 
-use super::known::{Accepted, KernelInode};
+use super::known::{DecisiveAttributes, KernelInode};
 use keelfs_fs::Location;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -17,7 +17,7 @@ impl KernelInode {
         if self.name.hash.replace(hash).is_some_and(|former| former != hash) {
             self.note_move();
         }
-        Accepted::of(&self.newest).nlink <= 1 && !self.has_moved_lately()
+        DecisiveAttributes::of(&self.newest).nlink <= 1 && !self.has_moved_lately()
     }
 
     /// Whether a thread may sleep between the reply to its lookup and the start of the name's cache time. The mount would
@@ -39,7 +39,7 @@ impl KernelInode {
 
     /// Whether the kernel certainly has the newest mode, owner and number of links.
     pub fn has_known_permissions(&self) -> bool {
-        let newest = Accepted::of(&self.newest);
+        let newest = DecisiveAttributes::of(&self.newest);
         self.accepted.permissions == newest.permissions && self.accepted.nlink == newest.nlink && !self.needs_recheck()
     }
 }

@@ -1,6 +1,6 @@
 //! Which sizes the kernel may have, and what brings it the newest one.
 
-use super::known::{Accepted, KernelInode, Purpose, Update};
+use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use keelfs_fs::{Attributes, LogIndex};
@@ -11,15 +11,15 @@ impl KernelInode {
     /// `false`: the file has grown beyond it since this version.
     pub fn note_short_read(&mut self, end: u64, version: LogIndex, caller: Caller) -> bool {
         if end < self.accepted.size {
-            self.size.least = self.size.least.min(end);
+            self.size.lower_bound = self.size.lower_bound.min(end);
             self.replies.all.add(caller.tid, self.now, LATE_TIME);
         }
         version >= self.newest.version || end >= self.newest.size
     }
 
     /// The notification that must precede a reply with the newest attributes.
-    pub fn update(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
-        let size = Accepted::of(&self.newest).size;
+    pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
+        let size = DecisiveAttributes::of(&self.newest).size;
         // A reply with a new size drops the pages too, unless a reply to another thread makes the kernel discard it.
         let leaves_no_old_pages =
             !self.has_outdated_pages() || (size != self.accepted.size && self.replies.all.until(caller).is_none());
@@ -29,7 +29,7 @@ impl KernelInode {
             Purpose::SeekEnd => size < self.accepted.size,
             Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
         };
-        let has_grown = is_open && size > self.size.least;
+        let has_grown = is_open && size > self.size.lower_bound;
         // The kernel may yet take another thread's reply with a smaller size, and discard this one.
         let discards = has_grown && self.replies.outdated.until(caller).is_some();
         let may_seem_shorter = discards && size < self.accepted.size;
@@ -58,8 +58,8 @@ impl KernelInode {
     /// The kernel is about to discard the replies in flight, and to take the file to have at least this size.
     pub fn note_change(&mut self, size: u64, caller: Caller) {
         self.accepted.size = self.accepted.size.max(size);
-        self.size.least = self.size.least.max(size);
-        self.size.most = self.size.most.max(size);
+        self.size.lower_bound = self.size.lower_bound.max(size);
+        self.size.upper_bound = self.size.upper_bound.max(size);
         self.replies.invalidating.add(caller.tid, self.now, PROCESS_TIME);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
     }
@@ -84,13 +84,13 @@ impl KernelInode {
     /// This thread gets the reply to a truncation, after which the kernel discards all others in flight.
     pub fn note_truncation(&mut self, changed: &Attributes, tid: u32) {
         self.accept(changed);
-        (self.size.most, self.size.unconditional, self.size.refreshing) = (changed.size, changed.size, None);
+        (self.size.upper_bound, self.size.unconditional, self.size.refreshing) = (changed.size, changed.size, None);
         self.note_unconditional(tid, PROCESS_TIME);
     }
 
     /// Whether the kernel may have, or may yet take, a larger size than the newest one.
     pub fn may_seem_longer(&self) -> bool {
-        self.size.most > Accepted::of(&self.newest).size
+        self.size.upper_bound > DecisiveAttributes::of(&self.newest).size
     }
 
     /// Whether a reply to another thread, which the kernel never discards, may still bring a larger size back.
@@ -106,10 +106,10 @@ impl KernelInode {
     /// The refresher is about to bring the kernel the newest attributes. Returns whether the pages must be dropped
     /// first.
     pub fn begin_refresh(&mut self) -> bool {
-        let new = Accepted::of(&self.newest);
+        let new = DecisiveAttributes::of(&self.newest);
         self.size.refreshing = Some(self.newest);
         self.has_new_permissions |= self.accepted.permissions != new.permissions;
-        self.size.least = self.size.least.min(new.size);
+        self.size.lower_bound = self.size.lower_bound.min(new.size);
         self.pages.version.take_if(|version| *version < self.newest.version).is_some()
     }
 
@@ -119,7 +119,7 @@ impl KernelInode {
             return self.note_change(0, Caller { tid: 0, ..caller });
         };
         self.accept(&replied);
-        self.size.most = if self.awaits_unconditional(caller) { self.size.unconditional } else { 0 };
+        self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { 0 };
         self.note_change(replied.size, caller);
         // The reply to an append would bring back the size at which it began.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
@@ -128,12 +128,13 @@ impl KernelInode {
     /// The newest attributes are about to be sent in a reply that the kernel never discards. Returns the notification
     /// that must precede it. `found`: those that the request has found.
     pub fn prepare_unconditional(&mut self, found: &Attributes, caller: Caller, is_open: bool) -> Option<Update> {
-        let (newest, new) = (self.newest, Accepted::of(&self.newest));
-        let update = self.update(caller, is_open, Purpose::SeekEnd).filter(|_| new.size > self.size.least);
+        let (newest, new) = (self.newest, DecisiveAttributes::of(&self.newest));
+        let update =
+            self.update_before_reply(caller, is_open, Purpose::SeekEnd).filter(|_| new.size > self.size.lower_bound);
         let update = update.or(self.update_before_growth(new.size));
         update.inspect(|update| self.note_update(*update, caller));
         self.note_change(new.size, caller);
-        self.has_new_permissions |= Accepted::of(found).permissions != new.permissions;
+        self.has_new_permissions |= DecisiveAttributes::of(found).permissions != new.permissions;
         self.accept(&newest);
         self.size.unconditional = new.size;
         self.note_unconditional(caller.tid, LATE_TIME);
@@ -152,7 +153,7 @@ impl KernelInode {
 
     /// Whether a reply to another thread may still take back the newest size, if the kernel got that now.
     pub fn would_lose_growth(&self, caller: Caller) -> bool {
-        Accepted::of(&self.newest).size > self.size.least && self.awaits_unconditional(caller)
+        DecisiveAttributes::of(&self.newest).size > self.size.lower_bound && self.awaits_unconditional(caller)
     }
 
     pub(super) fn awaits_unconditional(&self, caller: Caller) -> bool {

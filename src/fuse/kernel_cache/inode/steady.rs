@@ -1,6 +1,6 @@
 //! Attributes are *steady* while the kernel certainly has all on which it bases its decisions. The times may change.
 
-use super::known::{Accepted, KernelInode, Steadiness};
+use super::known::{DecisiveAttributes, KernelInode, Steadiness};
 use super::replies::Caller;
 use keelfs_fs::{AttributeChanges, Attributes, FileKind};
 
@@ -34,7 +34,7 @@ impl KernelInode {
 
     /// The kernel itself raises its size to the end of a write of this mount.
     pub fn note_write_end(&mut self, end: u64) {
-        let size = Accepted::of(&self.newest).size;
+        let size = DecisiveAttributes::of(&self.newest).size;
         if end > size {
             self.lower_steadiness(Steadiness::Unsteady);
         } else if end == size && self.caching.steadiness == Steadiness::Grown {
@@ -52,17 +52,18 @@ impl KernelInode {
         let steadiness = self.caching.steadiness;
         self.learn(changed);
         let permissions = (mode.unwrap_or(old.mode), uid.unwrap_or(old.uid), gid.unwrap_or(old.gid));
-        if Accepted::of(&self.newest) == (Accepted { permissions, ..Accepted::of(&old) }) {
+        if DecisiveAttributes::of(&self.newest) == (DecisiveAttributes { permissions, ..DecisiveAttributes::of(&old) })
+        {
             self.caching.steadiness = steadiness;
         }
     }
 
     /// The kernel may keep the old attributes instead of the new ones.
-    pub(super) fn note_difference(&mut self, old: Accepted, new: Accepted) {
+    pub(super) fn note_difference(&mut self, old: DecisiveAttributes, new: DecisiveAttributes) {
         if old == new {
             return;
         }
-        let has_only_grown = Accepted { size: old.size.max(new.size), ..old } == new;
+        let has_only_grown = DecisiveAttributes { size: old.size.max(new.size), ..old } == new;
         let was_unsteady = self.caching.steadiness == Steadiness::Unsteady;
         self.lower_steadiness(if has_only_grown && !was_unsteady { Steadiness::Grown } else { Steadiness::Unsteady });
     }

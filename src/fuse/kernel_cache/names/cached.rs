@@ -65,7 +65,7 @@ impl CachedNames {
     }
 
     pub fn grants(&self) -> MappedMutexGuard<'_, NameGrants> {
-        MutexGuard::map(self.current(), |state| &mut state.grants)
+        MutexGuard::map(self.lock_and_expire(), |state| &mut state.grants)
     }
 
     pub fn policy(&self) -> MappedMutexGuard<'_, Policy> {
@@ -75,7 +75,7 @@ impl CachedNames {
     /// Record that this caller is about to get a name that the kernel may cache. `None`: the kernel may not.
     pub fn grant(self: &Arc<Self>, name: CachedName, caller: Caller) -> Option<GrantId> {
         let requester = requester(caller)?;
-        let mut state = self.current();
+        let mut state = self.lock_and_expire();
         if !std::mem::replace(&mut state.is_sweeping, true) {
             tokio::spawn(self.clone().sweep());
         }
@@ -108,7 +108,7 @@ impl CachedNames {
     /// It is another client that changes these objects. Returns the directories in which the name of a changing inode is
     /// cached: without a lookup, nothing would bring the kernel a new owner or ACL.
     pub fn touch_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
-        let NamesState { grants, policy, awaited, .. } = &mut *self.current();
+        let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
         *awaited = named(grants, objects);
         let Some(objects) = objects else { return Vec::new() };
         for id in awaited {
@@ -126,26 +126,26 @@ impl CachedNames {
     }
 
     /// Wait until the names that another client changes have expired, unless a thread stalls.
-    pub async fn touched_expired(self: Arc<Self>) {
+    pub async fn wait_for_touched(self: Arc<Self>) {
         let ids = std::mem::take(&mut self.state.lock().awaited);
         // After a timeout, the paths through these names wait instead.
-        let _ = timeout(STALLED_THREAD_TIME, self.ended(ids)).await;
+        let _ = timeout(STALLED_THREAD_TIME, self.wait_until_ended(ids)).await;
     }
 
     /// Wait until the kernel caches no name in this directory, and keep it so for some time.
     pub async fn vacate(&self, directory: Ino) {
         self.policy().note_contention(directory, Instant::now());
         let ids = self.grants().in_directory(directory);
-        self.ended(ids).await;
+        self.wait_until_ended(ids).await;
     }
 
     /// Wait until the kernel no longer uses these names.
-    pub async fn ended(&self, ids: Vec<GrantId>) {
+    pub async fn wait_until_ended(&self, ids: Vec<GrantId>) {
         self.wait_while(ids, |grants, id| grants.get(id).is_some()).await;
     }
 
     /// Wait until the time of these names has begun.
-    pub async fn processed(&self, ids: Vec<GrantId>) {
+    pub async fn wait_until_processed(&self, ids: Vec<GrantId>) {
         self.wait_while(ids, NameGrants::is_unprocessed).await;
     }
 
@@ -180,7 +180,7 @@ impl CachedNames {
                     self.grants().note_processed(requester, now());
                 }
             }
-            let mut state = self.current();
+            let mut state = self.lock_and_expire();
             if state.grants.is_empty() {
                 state.is_sweeping = false;
                 return;
@@ -189,7 +189,7 @@ impl CachedNames {
     }
 
     /// The state without the names that have expired. Ticks can be late, and only the coarse clock follows them.
-    fn current(&self) -> MutexGuard<'_, NamesState> {
+    fn lock_and_expire(&self) -> MutexGuard<'_, NamesState> {
         let mut state = self.state.lock();
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
         state

@@ -382,7 +382,7 @@ impl World {
         if time > Some(self.inode.now) { Err(MustWait) } else { Ok(()) }
     }
 
-    /// As `Call::for_kernel`.
+    /// As `Call::prepare_reply`.
     fn handle_request(&mut self, thread: usize) -> Result<(), MustWait> {
         // The refresher holds the lock of the inode.
         if self.kernel.refresh.is_some() {
@@ -398,7 +398,7 @@ impl World {
         }
         let seeks = matches!(self.setting.call, Call::SeekEnd | Call::SeekBack);
         let purpose = if seeks { Purpose::SeekEnd } else { Purpose::Unknown };
-        let update = self.inode.update(caller, self.setting.is_open, purpose);
+        let update = self.inode.update_before_reply(caller, self.setting.is_open, purpose);
         if let Some(update) = update {
             self.wait_until(self.inode.replies.protected.until(caller))?;
             self.inode.note_update(update, caller);

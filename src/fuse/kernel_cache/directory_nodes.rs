@@ -20,17 +20,17 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// A node id with this bit is that of a copy. It contains the inode, so that file handles stay valid.
-const COPY: u64 = 1 << 63;
+const DUPLICATE: u64 = 1 << 63;
 const INODE_BITS: u32 = 52;
-const COPIES_MAX: u64 = COPY >> INODE_BITS;
+const DUPLICATES_MAX: u64 = DUPLICATE >> INODE_BITS;
 /// How long the kernel may take to repeat a call.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub struct Places(Mutex<Known>);
+pub struct DirectoryNodes(Mutex<NodeTable>);
 
 #[derive(Default)]
-struct Known {
+struct NodeTable {
     /// The nodes of each directory. The one that was placed last is the last one.
     directories: HashMap<Ino, Vec<Node>>,
     /// By thread: the node that the kernel is trying to move, and its new parent.
@@ -68,42 +68,42 @@ pub enum Route {
 
 /// The inode of a node other than the root.
 pub fn inode_of(INodeNo(id): INodeNo) -> Ino {
-    Ino(if id & COPY == 0 { id } else { id % (1 << INODE_BITS) })
+    Ino(if id & DUPLICATE == 0 { id } else { id % (1 << INODE_BITS) })
 }
 
-impl Places {
+impl DirectoryNodes {
     /// Choose the node for a reply with this directory, and count that reply.
     pub fn node_for_reply(&self, ino: Ino, route: Route, caller: Caller) -> INodeNo {
         // The root, snapshots and placeholders do not move.
         if ino == Ino::ROOT || ino.0 >> INODE_BITS != 0 {
             return INodeNo(ino.0);
         }
-        let mut known = self.0.lock();
+        let mut table = self.0.lock();
         let id = match route {
-            Route::Name { parent } => known.choose(ino, parent, caller, true),
-            Route::Replay { parent } => known.choose(ino, parent, caller, false),
+            Route::Name { parent } => table.choose(ino, parent, caller, true),
+            Route::Replay { parent } => table.choose(ino, parent, caller, false),
             Route::Itself(id) => id,
-            Route::Upwards => known.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
+            Route::Upwards => table.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
         };
-        known.node(id).lookups += 1;
+        table.node(id).lookups += 1;
         id
     }
 
     /// Each request tells whether the last move of its thread has succeeded.
     pub fn note_request(&self, tid: u32, about: INodeNo) {
-        let mut known = self.0.lock();
-        match known.moves.remove(&tid) {
-            Some((id, parent)) if id == about => known.place(id, parent),
-            Some(_) => _ = known.retrying.insert(tid, (), Instant::now() + RETRY_TIME),
+        let mut table = self.0.lock();
+        match table.moves.remove(&tid) {
+            Some((id, parent)) if id == about => table.place(id, parent),
+            Some(_) => _ = table.retrying.insert(tid, (), Instant::now() + RETRY_TIME),
             None => {}
         }
     }
 
     /// This mount has renamed an inode from one parent to another.
     pub fn note_rename(&self, ino: Ino, from: INodeNo, to: INodeNo) {
-        let mut known = self.0.lock();
-        if let Some(node) = known.nearest(ino, from) {
-            known.place(node.id, to);
+        let mut table = self.0.lock();
+        if let Some(node) = table.nearest(ino, from) {
+            table.place(node.id, to);
         }
     }
 
@@ -120,7 +120,7 @@ impl Places {
     }
 
     /// Whether the kernel may cache the attributes of this inode: it has no copies, and is not being moved.
-    pub fn is_at_rest(&self, ino: Ino) -> bool {
+    pub fn has_one_stable_node(&self, ino: Ino) -> bool {
         self.0.lock().nodes(ino).iter().all(|node| node.id.0 == ino.0 && !node.may_have_left)
     }
 
@@ -133,7 +133,7 @@ impl Places {
     }
 }
 
-impl Known {
+impl NodeTable {
     fn choose(&mut self, ino: Ino, parent: INodeNo, caller: Caller, may_copy: bool) -> INodeNo {
         let nearest = self.nearest(ino, parent);
         let Some(node) = nearest.filter(|node| node.parent.is_some()) else {
@@ -201,7 +201,7 @@ impl Known {
     }
 
     fn unused_id(&self, ino: Ino) -> Option<INodeNo> {
-        let copies = (0..COPIES_MAX).map(|number| COPY | number << INODE_BITS | ino.0);
+        let copies = (0..DUPLICATES_MAX).map(|number| DUPLICATE | number << INODE_BITS | ino.0);
         let mut ids = [ino.0].into_iter().chain(copies).map(INodeNo);
         ids.find(|id| self.nodes(ino).iter().all(|node| node.id != *id))
     }
