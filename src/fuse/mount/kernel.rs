@@ -10,8 +10,8 @@ const REQUEST_TIMEOUTS: [&str; 2] = ["default_request_timeout", "max_request_tim
 /// gVisor imitates Linux, and names this fixed time of its build.
 const GVISOR_BUILD: &str = "#1 SMP Sun Jan 10 15:06:54 PST 2016";
 
-/// Why no mount may be tried. The FUSE handshake would tell too late: until then, each reader of gVisor's mount table
-/// hangs, also the mount's own process.
+/// Why no mount may be tried on this kernel, if there is a reason. gVisor is recognized before mounting, because the
+/// FUSE handshake would tell too late: until then, each reader of its mount table hangs, also the mount's own process.
 pub(crate) fn obstacle() -> Option<String> {
     let is_gvisor = fs::read_to_string("/proc/version").ok()?.contains(GVISOR_BUILD);
     is_gvisor.then(|| "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox".into())
@@ -21,13 +21,18 @@ pub(crate) fn obstacle() -> Option<String> {
 pub fn warnings() -> Vec<String> {
     let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default().trim().to_owned();
     let seconds = |name: &str| read(&format!("fs/fuse/{name}")).parse().ok();
-    old_kernel(&read("kernel/osrelease")).into_iter().chain(request_timeouts(seconds)).chain(obstacle()).collect()
+    let mut warnings = Vec::from_iter(old_kernel(&read("kernel/osrelease")));
+    warnings.extend(request_timeouts(seconds));
+    warnings.extend(obstacle());
+    warnings
 }
 
+/// The warning for a kernel release, such as `6.1.0-18-amd64`, that is older than [`MAPS_SINCE`].
 fn old_kernel(release: &str) -> Option<String> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
-    let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    (version < MAPS_SINCE).then(|| {
+    let major = numbers.next()?.ok()?;
+    let minor = numbers.next()?.ok()?;
+    ((major, minor) < MAPS_SINCE).then(|| {
         format!(
             "Linux {release} does not support shared memory mappings of files on this mount: programs that need them, such as \
              LMDB, fail with \"No such device\", but SQLite's WAL mode works; for those programs, upgrade to Linux 6.6 or later"
@@ -35,6 +40,7 @@ fn old_kernel(release: &str) -> Option<String> {
     })
 }
 
+/// A warning for each timeout that is set. `seconds` reads the sysctl with a name.
 fn request_timeouts(seconds: impl Fn(&str) -> Option<u64>) -> impl Iterator<Item = String> {
     REQUEST_TIMEOUTS.into_iter().filter_map(move |name| {
         let seconds = seconds(name).filter(|seconds| *seconds > 0)?;

@@ -72,16 +72,20 @@ pub enum MountError {
 
 /// The path as it is in the kernel's table. For a dead mount only the parent can be resolved.
 pub fn canonical(path: &Path) -> Result<PathBuf, MountError> {
-    match path.canonicalize() {
-        Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => match (path.parent(), path.file_name()) {
-            (Some(parent), Some(name)) => {
-                let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-                parent.canonicalize().map(|parent| parent.join(name)).map_err(|error| no_directory(path, &error))
-            }
-            _ => Err(no_directory(path, &error)),
-        },
-        other => other.map_err(|error| no_directory(path, &error)),
+    let error = match path.canonicalize() {
+        Ok(canonical) => return Ok(canonical),
+        Err(error) => error,
+    };
+    let is_dead_mount = error.raw_os_error() == Some(libc::ENOTCONN);
+    if is_dead_mount
+        && let Some(parent) = path.parent()
+        && let Some(name) = path.file_name()
+    {
+        let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+        let parent = parent.canonicalize().map_err(|error| no_directory(path, &error))?;
+        return Ok(parent.join(name));
     }
+    Err(no_directory(path, &error))
 }
 
 fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
@@ -104,12 +108,10 @@ pub fn clear(path: &Path) -> Result<(), MountError> {
                     .map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
             }
             Err(_) if is_ours => return Err(MountError::Mounted { path: shown() }),
-            Err(error) => {
-                let (fs_type, why) = (entry.fs_type, error.to_string());
-                return Err(MountError::ForeignBroken { fs_type, why });
-            }
+            Err(error) => return Err(MountError::ForeignBroken { fs_type: entry.fs_type, why: error.to_string() }),
         }
     }
+
     // A metadata request here would block until the mount exists.
     if is_automounted(path) {
         return Ok(());
@@ -124,7 +126,8 @@ pub fn clear(path: &Path) -> Result<(), MountError> {
 /// Check that the mount here responds. This uses a thread of its own, because a broken file system may block it
 /// permanently.
 fn probe(path: &Path) -> Result<(), Error> {
-    let (path, (sender, receiver)) = (path.to_owned(), mpsc::sync_channel(1));
+    let path = path.to_owned();
+    let (sender, receiver) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         // The receiver may have timed out.
         let _ = sender.send(path.metadata().map(drop));
@@ -134,7 +137,7 @@ fn probe(path: &Path) -> Result<(), Error> {
 
 /// The device for a mount by root. Other users get theirs from `fusermount3`, so this is `None`.
 pub fn device() -> Result<Option<File>, MountError> {
-    rustix::process::geteuid().is_root().then(open_device).transpose()
+    if rustix::process::geteuid().is_root() { open_device().map(Some) } else { Ok(None) }
 }
 
 /// Mount at a canonical path. Returns the device that delivers the kernel's requests.
@@ -145,9 +148,16 @@ pub fn mount(path: &Path, options: &MountOptions, device: Option<File>) -> Resul
     }
 }
 
+/// The options for the kernel's FUSE driver, separated by commas.
 fn fuse_options(options: &MountOptions) -> String {
-    let (other, mark) = (options.allow_other.then_some("allow_other"), options.write_behind.map(|_| WRITE_BEHIND_MARK));
-    Vec::from_iter(["default_permissions"].into_iter().chain(other).chain(mark)).join(",")
+    let mut words = vec!["default_permissions"];
+    if options.allow_other {
+        words.push("allow_other");
+    }
+    if options.write_behind.is_some() {
+        words.push(WRITE_BEHIND_MARK);
+    }
+    words.join(",")
 }
 
 fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<OwnedFd, MountError> {
@@ -164,17 +174,19 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
             other => refused(&other),
         }
     })?;
-    if options.read_only
-        && options.notify
-        && let Err(errno) = keep_only_mount_read_only(path)
-    {
-        warn_without_effect("notify", &format!("the whole file system stays read-only ({errno})"));
+
+    if options.read_only && options.notify {
+        let reconfigured = keep_only_mount_read_only(path);
+        if let Err(errno) = reconfigured {
+            warn_without_effect("notify", &format!("the whole file system stays read-only ({errno})"));
+        }
     }
     Ok(device.into())
 }
 
-/// `mount(2)` makes both the file system and its mount read-only. Events need a file system that can be written through
-/// a private copy of the mount. The adapter refuses the changes of all other programs.
+/// `mount(2)` makes both the file system and its mount read-only. Make the file system writable again: the
+/// [replay process](crate::replay) of `notify` must make changes, through a private copy of the mount. The adapter
+/// refuses the changes of all other programs.
 fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
     let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
     fsconfig_set_flag(&picked, "rw")?;
@@ -186,7 +198,9 @@ fn labels(options: &MountOptions) -> &[String] {
     if Path::new(SELINUX).exists() {
         &options.labels
     } else {
-        options.labels.iter().for_each(|label| warn_without_effect(label, "this machine does not use SELinux"));
+        for label in &options.labels {
+            warn_without_effect(label, "this machine does not use SELinux");
+        }
         &[]
     }
 }
@@ -244,13 +258,23 @@ fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountEr
     if options.devices || options.setuid {
         return Err(refused(&"only root can use the mount options allow_dev and allow_suid; omit them"));
     }
-    let ignored = options.labels.iter().map(String::as_str).chain((!options.follow_links).then_some("nosymfollow"));
-    ignored.for_each(|option| warn_without_effect(option, "only root can use it"));
+    for label in &options.labels {
+        warn_without_effect(label, "only root can use it");
+    }
+    if !options.follow_links {
+        warn_without_effect("nosymfollow", "only root can use it");
+    }
+
     // A comma would end the option.
     let source = sanitized(&options.source).replace(',', "_");
     let mut words = format!("fsname={source},subtype={SUBTYPE},{},nosuid,nodev", fuse_options(options));
-    words.push_str(if options.read_only { ",ro" } else { "" });
-    words.push_str(if options.execute { "" } else { ",noexec" });
+    if options.read_only {
+        words.push_str(",ro");
+    }
+    if !options.execute {
+        words.push_str(",noexec");
+    }
+
     let child = Command::new(FUSERMOUNT)
         .args(["-o", &words, "--"])
         .arg(path)
@@ -303,17 +327,19 @@ pub enum Unmount {
     Lazy,
 }
 
-/// `false`: a program uses the mount, so it stays.
+/// Returns whether the mount was removed. `false`: a program uses the mount, so it stays.
 pub fn try_unmount(path: &Path, how: Unmount) -> Result<bool, MountError> {
-    let (flags, flag) =
-        if how == Unmount::Lazy { (UnmountFlags::DETACH, "-uz") } else { (UnmountFlags::empty(), "-u") };
+    let (flags, fusermount_flag) = match how {
+        Unmount::Lazy => (UnmountFlags::DETACH, "-uz"),
+        Unmount::Clean => (UnmountFlags::empty(), "-u"),
+    };
     if rustix::process::geteuid().is_root() {
         return match rustix::mount::unmount(path, flags | UnmountFlags::NOFOLLOW) {
             Err(rustix::io::Errno::BUSY) => Ok(false),
             other => other.map(|()| true).map_err(|errno| refused(&errno)),
         };
     }
-    match Command::new(FUSERMOUNT).args([flag, "--"]).arg(path).stdin(Stdio::null()).output() {
+    match Command::new(FUSERMOUNT).args([fusermount_flag, "--"]).arg(path).stdin(Stdio::null()).output() {
         Ok(output) if output.status.success() => Ok(true),
         // The program exits with 1 after any failure, so only its message tells the cause.
         Ok(output) if message(&output.stderr).ends_with("busy") => Ok(false),

@@ -30,20 +30,27 @@ impl Namespace {
         self.other.is_none()
     }
 
-    /// Run `work` in the namespace, in a thread of its own if it is not that of this process.
+    /// Run `work` in the namespace. Another namespace than that of this process is entered by a new thread.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
         let Some(other) = &self.other else { return Ok(work()) };
-        let enter = || {
-            // A thread may enter another mount namespace only if it does not share its working directory with other
-            // threads. SAFETY: this affects only the current thread, which ends after `work`.
-            if unsafe { libc::unshare(libc::CLONE_FS) } != 0 {
-                return Err(Error::last_os_error());
-            }
-            let type_ = rustix::thread::LinkNameSpaceType::Mount;
-            rustix::thread::move_into_link_name_space(other.as_fd(), Some(type_))?;
+        let enter_and_work = || {
+            enter(other)?;
             Ok(work())
         };
-        let ended = std::thread::scope(|scope| scope.spawn(enter).join());
+        let ended = std::thread::scope(|scope| scope.spawn(enter_and_work).join());
         ended.unwrap_or_else(|_| Err(Error::other("its thread has panicked")))
     }
+}
+
+/// Move the current thread into a mount namespace, for the rest of its life.
+fn enter(namespace: &File) -> Result<()> {
+    // A thread may enter another mount namespace only if it does not share its working directory with other threads.
+    // SAFETY: this affects only the current thread, which ends after its work in the namespace.
+    let result = unsafe { libc::unshare(libc::CLONE_FS) };
+    if result != 0 {
+        return Err(Error::last_os_error());
+    }
+    let kind = rustix::thread::LinkNameSpaceType::Mount;
+    rustix::thread::move_into_link_name_space(namespace.as_fd(), Some(kind))?;
+    Ok(())
 }

@@ -46,7 +46,7 @@ pub struct MountOptions {
     pub timeout: Duration,
     /// Operations wait for the cluster without a limit. `timeout` still limits the end of the mount.
     pub hard: bool,
-    /// Containers and listed services that a loss has hit are killed, so that they start anew.
+    /// Containers and listed services that have lost a lock or changes are killed, so that they start anew.
     pub restart: bool,
     /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
     /// [`Freshness::Confirmed`] asks a majority each time.
@@ -57,7 +57,8 @@ pub struct MountOptions {
     pub pages: bool,
     /// inotify reports the changes of other mounts too.
     pub notify: bool,
-    /// Changes may complete before they are durable. The cluster waits so long for a mount that falls silent with some.
+    /// Changes may complete before they are durable. If the mount falls silent while it has such changes, the cluster
+    /// waits for it for this time.
     pub write_behind: Option<Duration>,
     /// The attributes `user.keelfs.*` can only be read.
     pub read_only_attributes: bool,
@@ -74,13 +75,14 @@ pub struct MountOptions {
     pub without_effect: Vec<(String, &'static str)>,
 }
 
+/// Who may enter `.snapshots`: the mount option `snapshots`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotAccess {
     Off,
     /// Root, and the owner of the directory.
     Owner,
     All,
-    /// For other users, the name does not exist.
+    /// Only root. For other users, the name does not exist.
     Root,
 }
 
@@ -257,10 +259,10 @@ pub enum BadOption {
 
 /// The most similar known option, or a list of the most important ones.
 fn suggestion(option: &str) -> String {
-    let near =
-        known().map(|known| (strsim::osa_distance(key(option), known), known)).min_by_key(|(distance, _)| *distance);
-    match near {
-        Some((distance, known)) if distance <= 1 + key(option).len() / 5 => format!("; did you mean '{known}'?"),
+    let distances = known().map(|known| (strsim::osa_distance(key(option), known), known));
+    let distance_max = 1 + key(option).len() / 5;
+    match distances.min_by_key(|(distance, _)| *distance) {
+        Some((distance, known)) if distance <= distance_max => format!("; did you mean '{known}'?"),
         _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, hard, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
               write-behind, snapshots=, or an option of mount(8)"
             .to_owned(),
@@ -279,13 +281,19 @@ pub fn split(text: &str) -> Vec<String> {
 
 impl MountOptions {
     /// Apply options. `nosuid` and `nodev` override `allow_suid` and `allow_dev` in any order, because mount(8) may
-    /// change it.
+    /// change the order.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
+        // `sync` and `async` are ignored, except that `write-behind` contradicts `sync`. The last of them counts.
         let last = |name| options.iter().rposition(|option| option.as_ref() == name);
         let is_synchronous = last("sync") > last("async") || last("dirsync").is_some();
+
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
+        // The `allow_` options are set first, so that the others override them.
         options.sort_by_key(|option| !option.starts_with("allow_"));
-        options.into_iter().try_for_each(|option| self.set(option))?;
+        for option in options {
+            self.set(option)?;
+        }
+
         if self.write_behind.is_some() && (is_synchronous || self.freshness != Freshness::Linearizable) {
             return Err(BadOption::Value {
                 option: "write-behind".into(),
@@ -303,7 +311,7 @@ impl MountOptions {
         self.take(&known)
     }
 
-    /// The options that change what programs meet, for `keelfs sessions`. It has no paths and no addresses.
+    /// The options that affect programs, for `keelfs sessions`. The text has no paths and no addresses.
     pub(crate) fn summary(&self) -> String {
         let timeout = format!("timeout={}s", self.timeout.as_secs_f64());
         let options = [
@@ -333,8 +341,11 @@ impl MountOptions {
             return Ok(());
         }
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        if name == option && self.set_flag(option).is_some() {
-            return Ok(());
+        if name == option {
+            let is_flag = self.set_flag(option);
+            if is_flag {
+                return Ok(());
+            }
         }
         self.set_value(name, value).map_err(|expected| match expected {
             Some(expected) => BadOption::Value { option: option.to_owned(), expected },
@@ -342,7 +353,8 @@ impl MountOptions {
         })
     }
 
-    fn set_flag(&mut self, option: &str) -> Option<()> {
+    /// Apply an option without a value. `false`: there is no such option.
+    fn set_flag(&mut self, option: &str) -> bool {
         match option {
             "ro" | "rw" => self.read_only = option == "ro",
             "allow_other" => self.allow_other = true,
@@ -362,12 +374,12 @@ impl MountOptions {
             "bg" | "fg" => self.retry.background = Some(option == "bg"),
             "_netdev" => self.retry.at_boot = true,
             "nofail" => self.retry.may_be_missing = true,
-            _ => return None,
+            _ => return false,
         }
-        Some(())
+        true
     }
 
-    /// `Err(None)`: unknown option. `Err(Some(expected))`: invalid value.
+    /// Apply an option with a value. `Err(None)`: unknown option. `Err(Some(expected))`: invalid value.
     fn set_value(&mut self, name: &str, value: &str) -> Result<(), Option<&'static str>> {
         match (name, value) {
             ("timeout", _) => self.timeout = timeout(value).ok_or(Some("a time from 1s to 1h, as in timeout=30s"))?,
@@ -433,6 +445,7 @@ fn is_ignored(option: &str) -> bool {
         || IGNORED_PREFIXES.iter().any(|prefix| option.starts_with(prefix))
 }
 
+/// The name of an option, without its value.
 fn key(option: &str) -> &str {
     option.split_once('=').map_or(option, |(key, _)| key)
 }

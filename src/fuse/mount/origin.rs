@@ -1,17 +1,20 @@
-//! What a mount shows: a directory of a cluster. The table of mounts does not say so.
+//! What a mount shows: a directory of a cluster. The kernel's table of mounts does not say which, so commands that get
+//! a local path ask the mount, through an extended attribute.
 
 use keelfs_fs::Name;
 use keelfs_proxy::Client;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
+/// The cluster and the directory that a mount shows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Origin {
     pub cluster: u128,
     pub nodes: Vec<SocketAddr>,
-    /// From the root of the whole tree, even if the certificate of the mount is scoped.
+    /// The path of the mount's root from the root of the whole tree, even if the certificate of the mount is scoped.
     pub directory: Vec<u8>,
-    /// Tells the mount from another file system that passes its attributes on.
+    /// The major and minor number of the mount. It distinguishes the mount from another file system on top of it that
+    /// passes this attribute on.
     pub device: Option<(u32, u32)>,
 }
 

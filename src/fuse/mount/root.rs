@@ -1,8 +1,8 @@
 //! The directory of the tree that is the root of a mount.
 //!
-//! A mount of a subdirectory follows its path: a restore, or `rm -r` and `mkdir`, put another directory there, and the
-//! mount would otherwise stay with a deleted one for ever. While the path leads nowhere, the mount keeps the directory
-//! that it has.
+//! A mount of a subdirectory follows its path. A restore, or `rm -r` and `mkdir`, put another directory there, and the
+//! mount would otherwise stay with the deleted one for ever. While the path leads nowhere, the mount keeps the
+//! directory that it has.
 //!
 //! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and
 //! the mount looks up its own path then.
@@ -13,12 +13,12 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub struct Root {
-    /// Empty: the root stays the same.
+    /// The path that the mount follows. Empty: the root is always the same directory.
     pub path: Vec<Name>,
     ino: AtomicU64,
-    /// Requests in flight may still be about the directory before this one.
+    /// The directory that was the root before. Requests in flight may still be about it.
     former: AtomicU64,
-    /// The directory that each handle of the root has opened.
+    /// For each open handle of the root, the directory that was the root at its open.
     opened: Mutex<HashMap<u64, Ino>>,
 }
 
@@ -31,7 +31,7 @@ impl Root {
         Ino(self.ino.load(Ordering::SeqCst))
     }
 
-    /// Returns whether this is another directory than before.
+    /// Make this directory the root. Returns whether it is another directory than before.
     pub fn set(&self, ino: Ino) -> bool {
         let before = self.ino();
         if before != ino {
@@ -41,7 +41,8 @@ impl Root {
         before != ino
     }
 
-    /// Whether the kernel must ask for the attributes of this inode each time.
+    /// Whether this is the present or former root of a mount that follows a path. The kernel must ask for its
+    /// attributes each time.
     pub fn is_followed(&self, ino: Ino) -> bool {
         !self.path.is_empty() && (ino == self.ino() || ino.0 == self.former.load(Ordering::SeqCst))
     }
@@ -62,7 +63,9 @@ pub fn names(path: &[u8]) -> Vec<Name> {
     for part in path.split(|byte| *byte == b'/') {
         match Name::new(part) {
             Ok(name) => names.push(name),
-            Err(_) if part == b".." => drop(names.pop()),
+            Err(_) if part == b".." => {
+                names.pop();
+            }
             Err(_) => {}
         }
     }

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 /// The file system type of keelfs mounts.
 pub const FILE_SYSTEM_TYPE: &str = "fuse.keelfs";
-/// Marks a mount with `write-behind`, because the kernel lists only its own options. No read is that large.
+/// An option that marks a mount with `write-behind` in the table, which lists only options that the kernel knows. The
+/// option has no other effect, because no read is that large.
 pub(super) const WRITE_BEHIND_MARK: &str = "max_read=2147483647";
 
 /// One line of the table.
@@ -48,12 +49,14 @@ impl MountInfo {
         self.fs_type == FILE_SYSTEM_TYPE
     }
 
-    /// `36 35 98:0 /root /mount/point rw,noatime master:1 - ext3 /dev/root rw`
+    /// Parse a line such as `36 35 98:0 /root /mount/point rw,noatime master:1 - ext3 /dev/root rw`.
     fn parse(line: &[u8]) -> Option<MountInfo> {
         let text = String::from_utf8_lossy;
         let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
         let [id, parent, device, root, path, flags, ref rest @ ..] = fields[..] else { return None };
-        let (tags, of_file_system) = rest.split_at(rest.iter().position(|field| *field == b"-")?);
+        // Optional tags come before the dash. The type, the source and the options of the file system follow it.
+        let dash = rest.iter().position(|field| *field == b"-")?;
+        let (tags, of_file_system) = rest.split_at(dash);
         let fs_type = text(of_file_system.get(1)?);
         Some(MountInfo {
             id: text(id).parse().ok()?,
@@ -76,7 +79,8 @@ pub struct MountEntry {
     pub device: String,
     pub path: PathBuf,
     pub fs_type: String,
-    /// The mount options, separated by commas: `rw,nosuid,nodev,relatime`. Of those of keelfs, only `write-behind`.
+    /// The mount options, separated by commas: `rw,nosuid,nodev,relatime`. Of keelfs's own options, only `write-behind`
+    /// is listed.
     pub options: String,
 }
 
@@ -111,14 +115,16 @@ impl From<MountInfo> for MountEntry {
     }
 }
 
-/// `major:minor`
+/// Parse `major:minor`.
 pub fn parse_device(text: &str) -> Option<(u32, u32)> {
     let (major, minor) = text.split_once(':')?;
     major.parse().ok().zip(minor.parse().ok())
 }
 
-/// On what the other mounts in the namespace of a process are mounted, within the file system with this device. Each
-/// is a path from the root of that file system; only a name, if the process cannot see that far.
+/// The mount points within the file system with this device, in the namespace of a process.
+///
+/// Each is a path from the root of that file system. If the process cannot see the mount below a mount point, as after
+/// `chroot`, the result has only the last name of that mount point.
 pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
     let mounts: HashMap<u32, MountInfo> =
         MountInfo::all_of(process).into_iter().map(|mount| (mount.id, mount)).collect();
@@ -132,14 +138,15 @@ pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBu
     points.collect()
 }
 
-/// The same for all namespaces that this process can see.
+/// As [`mount_points_in`], for all namespaces that this process can see.
 pub fn all_mount_points_in(device: Option<(u32, u32)>) -> Vec<PathBuf> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
-    let namespaces = processes.filter_map(|process| Some((process.join("ns/mnt").read_link().ok()?, process)));
-    namespaces.collect::<HashMap<_, _>>().values().flat_map(|process| mount_points_in(device, process)).collect()
+    let with_namespace = |process: PathBuf| Some((process.join("ns/mnt").read_link().ok()?, process));
+    let one_per_namespace: HashMap<PathBuf, PathBuf> = processes.filter_map(with_namespace).collect();
+    one_per_namespace.values().flat_map(|process| mount_points_in(device, process)).collect()
 }
 
-/// Spaces, tabs, newlines and backslashes are escaped in octal: `\040`.
+/// The path in a field of the table, where spaces, tabs, newlines and backslashes are escaped in octal: `\040`.
 pub fn unescape(field: &[u8]) -> PathBuf {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field;
@@ -164,7 +171,7 @@ pub fn mounts() -> Vec<MountEntry> {
     mounts_of(Path::new("/proc/thread-self"))
 }
 
-/// The same for the process with this directory in `/proc`.
+/// As [`mounts`], for the process with this directory in `/proc`.
 pub fn mounts_of(process: &Path) -> Vec<MountEntry> {
     MountInfo::all_of(process).into_iter().map(MountEntry::from).collect()
 }
