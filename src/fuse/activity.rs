@@ -75,6 +75,7 @@ const RENAME2: u32 = 45;
 /// second.
 const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::EROFS, "EROFS"), (Errno::EIO, "EIO")];
 
+/// The counters of one mount.
 pub struct Activity {
     requests: Timings,
     failures: [AtomicU64; FAILURES.len()],
@@ -91,7 +92,8 @@ pub struct Begun {
 impl Begun {
     pub fn new(request: &Request, at: Instant) -> Begun {
         let opcode = wire::opcode(request);
-        Begun { operation: if opcode == RENAME2 { RENAME } else { opcode } as usize, at }
+        let operation = if opcode == RENAME2 { RENAME } else { opcode };
+        Begun { operation: operation as usize, at }
     }
 }
 
@@ -110,7 +112,7 @@ impl Activity {
         self.proxy.as_ref().map(Proxy::write_behind_status).unwrap_or_default()
     }
 
-    /// Call this before the reply, so that a program finds its own requests counted.
+    /// Count a request that has ended. Call this before the reply, so that a program finds its own requests counted.
     pub fn end<T>(&self, begun: Begun, outcome: &Result<T, Errno>) {
         self.requests.record(begun.operation, begun.at.elapsed());
         if let Err(errno) = outcome

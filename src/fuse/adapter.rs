@@ -1,8 +1,8 @@
 //! The negotiation with the kernel, and the tasks that serve its requests.
 //!
 //! A handler ([`requests`](super::requests)) runs on an event loop of fuser. It must not panic and must not wait for
-//! the cluster. While the event loops read no requests, `df` hangs, and no process can close a file or end. So a handler
-//! waits only at [`FUSE_REQUESTS_MAX`], which bounds the memory.
+//! the cluster. While the event loops read no requests, `df` hangs, and no process can close a file or end. So a
+//! handler waits only at [`FUSE_REQUESTS_MAX`], which bounds the memory.
 
 use super::abi::polling::Polling;
 use super::abi::start::start;
@@ -74,12 +74,15 @@ const ACCESS_LISTS: InitFlags = InitFlags::FUSE_POSIX_ACL;
 const REQUIRED: InitFlags = InitFlags::FUSE_POSIX_LOCKS.union(InitFlags::FUSE_FLOCK_LOCKS);
 /// Limit of background requests (asynchronous IO, write-back) that the kernel sends at a time.
 const BACKGROUND_MAX: u16 = 128;
+/// The size of a request without data, for the limit of requests in flight.
+pub const NO_DATA: usize = 0;
 /// The size of a listing in bytes, as it counts for the limit of requests in flight.
 const LISTING_BYTES: usize = 32 << 10;
 /// How long the service manager waits once an outage is known. That is enough for the last known attributes of a mount
 /// point.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The mount as fuser sees it. [`requests`](super::requests) implements fuser's trait `Filesystem` for this type.
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
     /// The mount point, if the options are `ro` and `notify`.
@@ -90,8 +93,11 @@ pub struct Adapter {
     write_bytes_max: u32,
     /// Access lists are supported only if the kernel enforces them.
     supports_acls: bool,
+    /// The permits for requests in flight. A request with much data takes several.
     in_flight: Arc<Semaphore>,
+    /// One permit for each byte that reads may be fetching.
     read_bytes: Arc<Semaphore>,
+    /// The requests that wait for a lock, each with the signal that interrupts it.
     pub lock_waits: Arc<Mutex<HashMap<RequestId, Arc<Signal>>>>,
 }
 
@@ -135,8 +141,12 @@ impl Adapter {
             );
         }
         // If a value is too large, the error contains the largest possible one.
-        let _ = config.set_max_write(self.write_bytes_max).or_else(|largest| config.set_max_write(largest));
-        let _ = config.set_max_readahead(BODY_BYTES_MAX as u32).or_else(|largest| config.set_max_readahead(largest));
+        if let Err(largest) = config.set_max_write(self.write_bytes_max) {
+            let _ = config.set_max_write(largest);
+        }
+        if let Err(largest) = config.set_max_readahead(BODY_BYTES_MAX as u32) {
+            let _ = config.set_max_readahead(largest);
+        }
         let _ = config.set_max_background(BACKGROUND_MAX);
         Ok(())
     }
@@ -149,7 +159,9 @@ impl Adapter {
         }
     }
 
+    /// The context of a request that has just arrived.
     fn call(&self, request: &Request) -> Call {
+        // A request also tells the kernel's caches that its thread is done with its previous reply.
         self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
         if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
@@ -176,7 +188,7 @@ impl Adapter {
         }
     }
 
-    /// Waits in the task of a read until the mount may fetch so many more bytes.
+    /// A future for the task of a read, which waits until the mount may fetch so many more bytes.
     pub fn turn_to_read(&self, bytes: u32) -> impl Future<Output = Result<OwnedSemaphorePermit, Errno>> + use<> {
         // Each read costs some memory, and a small read may fetch more than its range.
         let counted = bytes.clamp(FUSE_REQUEST_DATA_BYTES as u32, BODY_BYTES_MAX as u32);
@@ -199,7 +211,8 @@ impl Adapter {
         self.mounted.replay.is_replay(request.pid())
     }
 
-    /// Run `work` in a task, and reply with its result. No request of the replay process gets there.
+    /// Run `work` in a task, and reply with its result. `data_bytes`: the size of the request's data, which counts for
+    /// the limit of requests in flight. A request of the replay process is refused.
     pub fn run<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -211,7 +224,7 @@ impl Adapter {
         self.run_any(request, data_bytes, reply, work);
     }
 
-    /// The same for a request that a read-only mount refuses.
+    /// As [`Adapter::run`], for a request that a read-only mount refuses.
     pub fn run_change<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -223,13 +236,14 @@ impl Adapter {
         self.run(request, data_bytes, reply, work);
     }
 
-    /// With `notify`, only the mount is read-only and not its file system, so a bind mount may be writable. `ro` ends
-    /// when the mount itself is remounted.
+    /// Whether the adapter must refuse changes itself, which the kernel usually does. With `ro` and `notify`, only the
+    /// mount is read-only and not its file system, so a bind mount may be writable. That lasts until the mount itself
+    /// is remounted as `rw`.
     pub fn is_read_only(&self) -> bool {
-        self.read_only_at.as_ref().is_some_and(|point| {
-            let own = |entry: &MountEntry| entry.path == *point && entry.device_numbers() == self.mounted.device;
-            !table::mounts().into_iter().find(own).is_some_and(|entry| entry.has("rw"))
-        })
+        let Some(point) = &self.read_only_at else { return false };
+        let is_own = |entry: &MountEntry| entry.path == *point && entry.device_numbers() == self.mounted.device;
+        let is_remounted = table::mounts().into_iter().find(is_own).is_some_and(|entry| entry.has("rw"));
+        !is_remounted
     }
 
     /// As [`Adapter::run`], for the requests that the replay process may make.
@@ -238,7 +252,7 @@ impl Adapter {
         R: Respond,
         W: Future<Output = Result<R::With, Errno>> + Send + 'static,
     {
-        self.run_any(request, 0, reply, |call| work(Replayed::new(call)));
+        self.run_any(request, NO_DATA, reply, |call| work(Replayed::new(call)));
     }
 
     fn run_any<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
@@ -251,9 +265,13 @@ impl Adapter {
             Ok(permit) => permit,
             Err(errno) => return reply.respond(Err(errno), &self.mounted),
         };
-        let (tid, deadline, mounted) = (call.tid, call.deadline, self.mounted.clone());
+
+        let tid = call.tid;
+        let deadline = call.deadline;
+        let mounted = self.mounted.clone();
         let begun = Begun::new(request, call.arrived);
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
+        // Dropped after the reply, to record for the cached names that it was sent.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
         // Boxed: each future around it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
@@ -266,6 +284,7 @@ impl Adapter {
         });
     }
 
+    /// Begin a task on this thread, and then do what is due before the thread reads its next request.
     fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
         let is_answered = start(&self.mounted.runtime, Box::pin(task));
         if let Some(memory_limit) = &self.memory_limit {
@@ -283,7 +302,8 @@ impl Adapter {
         W: Future<Output = Result<R::With, Errno>> + Send + 'static,
     {
         let work = work(Call { deadline: Instant::now() + FOREVER, ..self.call(request) });
-        let (mounted, begun) = (self.mounted.clone(), Begun::new(request, Instant::now()));
+        let mounted = self.mounted.clone();
+        let begun = Begun::new(request, Instant::now());
         self.mounted.runtime.spawn(async move {
             let outcome = mounted.watch_for_outage(Box::pin(work)).await;
             mounted.activity.end(begun, &outcome);
@@ -291,6 +311,7 @@ impl Adapter {
         });
     }
 
+    /// As [`Adapter::run`], for a listing, whose task fills the reply entry by entry.
     pub fn list(&self, request: &Request, directory: INodeNo, handle: u64, offset: u64, mut reply: ReplyDirectory) {
         let call = self.call(request);
         let permit = match self.admit(&call, LISTING_BYTES) {
@@ -311,18 +332,27 @@ impl Adapter {
         });
     }
 
+    /// As [`Adapter::run`], for a request to lock or unlock.
     pub fn lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
         if !lock.wait {
-            return self.run(request, 0, reply, |call| async move { call.lock(lock, &Signal::new()).await });
+            return self.run(request, NO_DATA, reply, |call| async move { call.lock(lock, &Signal::new()).await });
         }
+
         // Waits may last long, so they have their own limit. Otherwise they could block the request that would end
         // them.
-        let (id, signal, waits) = (request.request_id(), Arc::new(Signal::new()), self.lock_waits.clone());
-        match waits.lock() {
-            waits if waits.len() >= FUSE_LOCK_WAITS_MAX => return reply.error(Errno::ENOLCK),
-            mut waits => waits.insert(id, signal.clone()),
-        };
-        let (call, mounted) = (self.call(request), self.mounted.clone());
+        let id = request.request_id();
+        let signal = Arc::new(Signal::new());
+        let waits = self.lock_waits.clone();
+        {
+            let mut waits = waits.lock();
+            if waits.len() >= FUSE_LOCK_WAITS_MAX {
+                return reply.error(Errno::ENOLCK);
+            }
+            waits.insert(id, signal.clone());
+        }
+
+        let call = self.call(request);
+        let mounted = self.mounted.clone();
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));

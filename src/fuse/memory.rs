@@ -17,12 +17,12 @@ use crate::mounted::Mounted;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// The part of the promised 128 MiB that the heap may use. The rest is for the program's code, and for the growth between
-/// two measurements.
+/// The part of the promised 128 MiB that the heap may use. The rest is for the program's code, and for the growth
+/// between two measurements.
 const FIXED_BYTES: u64 = 80 << 20;
 /// What the mount needs for an inode that the kernel knows.
 const INODE_BYTES: u64 = 700;
-/// The cache shrinks by at least one such part of `memory=` at a time.
+/// The cache shrinks by at least `memory=` divided by this number at a time.
 const SHRINK_STEPS: u64 = 32;
 const MEASURE_INTERVAL: Duration = Duration::from_millis(5);
 /// How often a cache that was shrunk may grow again.
@@ -35,7 +35,9 @@ pub struct MemoryLimit {
 }
 
 struct LimitState {
+    /// The present limit of the cache.
     cache_bytes: u64,
+    /// When the process was last measured, and when the limit of the cache was last set.
     measured: Instant,
     adjusted: Instant,
 }
@@ -47,7 +49,8 @@ impl MemoryLimit {
         MemoryLimit { cache_bytes_max, state: Mutex::new(state) }
     }
 
-    /// Call this after each request, on a thread that runs no tasks. An idle mount does not grow.
+    /// Shrink or grow the cache, if that is due. Call this after each request, on a thread that runs no tasks. No timer
+    /// is needed, because an idle mount does not grow.
     pub fn enforce(&self, mounted: &Mounted) {
         let Some(mut state) = self.state.try_lock() else { return };
         let now = Instant::now();
@@ -55,12 +58,14 @@ impl MemoryLimit {
             return;
         }
         state.measured = now;
+
         let limit = self.limit(mounted);
         let must_shrink = state.cache_bytes > self.cache_bytes_min() && resident_bytes() > limit;
         let may_grow = state.cache_bytes < self.cache_bytes_max && now >= state.adjusted + REVIEW_INTERVAL;
         if !must_shrink && !may_grow {
             return;
         }
+
         return_free_pages();
         let fitting = self.fitting(state.cache_bytes, limit);
         if must_shrink {
@@ -76,21 +81,22 @@ impl MemoryLimit {
         state.adjusted = now;
     }
 
-    /// Before Linux 6.18, the kernel may know any number of inodes, and no size of the cache could make up for them.
+    /// The most memory that the process may have. Before Linux 6.18, the kernel may know any number of inodes, and no
+    /// size of the cache could make up for them. So their memory is added to the limit.
     fn limit(&self, mounted: &Mounted) -> u64 {
         let excess_inodes = mounted.files.handles().excess_inodes() as u64;
         let beside_cache = self.cache_bytes_max / 4 + FIXED_BYTES + excess_inodes * INODE_BYTES;
         self.cache_bytes_max.saturating_add(beside_cache)
     }
 
-    /// The size of the cache with which the process stays well below the limit. Without that distance, each further read
-    /// would reach the limit again.
+    /// The size of the cache with which the process stays well below the limit. Without that distance, each further
+    /// read would reach the limit again.
     fn fitting(&self, cache_bytes: u64, limit: u64) -> u64 {
         let target = limit - self.cache_bytes_max / 8;
         cache_bytes.saturating_add(target).saturating_sub(resident_bytes())
     }
 
-    /// Reading ahead needs this much.
+    /// The smallest size of the cache. Reading ahead needs this much.
     fn cache_bytes_min(&self) -> u64 {
         self.cache_bytes_max / 4
     }

@@ -1,6 +1,8 @@
 //! The tree as a directory of this machine, through FUSE. Only this module uses the crate fuser.
 //!
-//! Each request of the kernel runs in its own task. The task sends commands and queries to the proxy, then replies.
+//! Each request of the kernel runs in its own task. The task sends commands and queries to the proxy, then replies. For
+//! example, `rm note` arrives in `requests`, becomes the command `Unlink` in `operations`, and is answered in
+//! `respond`.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -17,9 +19,9 @@
 //! | 9 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //! | 10 | `running` `start` | a mount from its start to its end |
 //!
-//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The proxy keeps
-//! answers in memory under a lease. For a moment, the kernel caches attributes, and the
-//! names that are in use. Files are opened for direct IO, so a `read` is one request to this process, and atomic.
+//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The proxy
+//! keeps answers in memory under a lease. For a moment, the kernel caches attributes, and the names that are in use.
+//! Files are opened for direct IO, so a `read` is one request to this process, and atomic.
 //! With the mount option `pages`, files that are open only for reading use the kernel's page cache instead, and the
 //! kernel makes sure before each `read` that it has current attributes.
 //!

@@ -16,6 +16,7 @@ use keelfs_fs::Ino;
 use keelfs_proxy::Proxy;
 use std::sync::Arc;
 
+/// The state of one mount.
 pub struct Mounted {
     pub proxy: Proxy,
     pub runtime: tokio::runtime::Handle,

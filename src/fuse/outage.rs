@@ -1,4 +1,7 @@
 //! Whether a mount with the option `hard` has lost the majority, and what the mount has last known.
+//!
+//! During such an *outage*, calls wait. But `df` must still answer, so the mount remembers the attributes of its root
+//! and the capacity. [`operations::waiting`](crate::operations::waiting) uses these records.
 
 use crate::kernel_cache::expiring::Expiring;
 use bytes::Bytes;
@@ -27,15 +30,18 @@ pub enum RootXattr {
     Value(&'static str),
 }
 
+/// Detects outages, and keeps the last known answers.
 pub struct Outage {
     mount_point: PathBuf,
+    /// Whether the majority is lost now.
     is_on: watch::Sender<bool>,
+    /// Held by the one task that asks for the majority.
     probing: Arc<tokio::sync::Mutex<()>>,
-    /// For a mount whose root the kernel has never asked for.
+    /// The attributes of the root at the start of the mount, in case the kernel has never asked for them.
     first_root: OnceLock<Attributes>,
     root_xattrs: Mutex<HashMap<RootXattr, Result<Bytes, Errno>>>,
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
-    /// Directory and thread: the kernel may have checked this search with the last known permissions.
+    /// By directory and thread: the kernel may have permitted the thread's search by the last known permissions.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
     /// The threads that have just got a last known answer.
     answered: Mutex<Expiring<u32, ()>>,
@@ -58,7 +64,8 @@ impl Outage {
     /// A call takes long. Find out whether the majority is lost, and if so, when it is back.
     pub fn suspect(self: &Arc<Self>, proxy: &Proxy) {
         let Ok(probing) = self.probing.clone().try_lock_owned() else { return };
-        let (outage, proxy) = (Arc::downgrade(self), proxy.clone());
+        let outage = Arc::downgrade(self);
+        let proxy = proxy.clone();
         tokio::spawn(async move {
             let begun = Instant::now();
             loop {
@@ -76,7 +83,8 @@ impl Outage {
 
     fn set(&self, is_on: bool, begun: Instant) {
         let path = self.mount_point.display();
-        match (self.is_on.send_replace(is_on), is_on) {
+        let was_on = self.is_on.send_replace(is_on);
+        match (was_on, is_on) {
             (false, true) => tracing::warn!(
                 "the mount at {path} waits for a majority of the nodes, and so do its programs; `keelfs status` says more"
             ),
@@ -89,6 +97,7 @@ impl Outage {
         *self.is_on.borrow()
     }
 
+    /// Wait until there is an outage.
     pub async fn begun(&self) {
         // The sender is a part of `self`, so it is not dropped meanwhile.
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
@@ -131,6 +140,7 @@ impl Outage {
         self.capacities.lock().get(&ino).copied()
     }
 
+    /// Record that this thread gets the last known permissions of a directory, so that they are checked again later.
     /// `false`: there is no space for the record.
     pub fn note_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().insert((directory, tid), (), Instant::now() + UNCHECKED_TIME)

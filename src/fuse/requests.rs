@@ -4,6 +4,9 @@
 //! [operation](crate::operations), and replies with its result. For example, `rm note` arrives in `unlink`, whose task
 //! runs [`Call::remove`], which sends the command `Unlink` to the cluster.
 //!
+//! With the mount option `notify`, some requests come from the mount's own [replay process](crate::replay). They get
+//! other answers, which change nothing.
+//!
 //! Invariants:
 //!
 //! * Only the tasks talk to the cluster, so a slow request does not delay other programs. A handler waits only while
@@ -12,14 +15,15 @@
 //!   log orders the calls that overlap.
 
 use super::abi::translate::{self, CreateMode};
-use super::adapter::Adapter;
+use super::adapter::{Adapter, NO_DATA};
+use super::callers::UNKNOWN_THREAD;
 use super::files::alias::is_alias;
 use super::kernel_cache::directory_nodes::Route;
 use super::mount::origin::Origin;
 use super::operations::call::Call;
 use super::operations::contents::{Position, WriteAt};
 use super::operations::locks::LockRequest;
-use super::operations::names::Removal;
+use super::operations::names::{Removal, RenameNodes};
 use super::replay::answers;
 use super::respond::{DirectoryReply, EntryReply, LookupReply, Respond, SetattrReply, XattrReply};
 use bytes::Bytes;
@@ -36,17 +40,23 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+/// The arguments of `fcntl` and `flock`, as the kernel sends them.
+struct LockArguments {
+    inode: INodeNo,
+    handle: FileHandle,
+    owner: LockOwner,
+    pid: u32,
+    range: LockRange,
+    /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
+    kind: i32,
+    /// The caller waits for the lock.
+    sleep: bool,
+}
+
 impl Adapter {
     /// `fcntl` and `flock`.
-    fn set_lock(
-        &self,
-        request: &Request,
-        (inode, handle): (INodeNo, FileHandle),
-        (owner, pid): (LockOwner, u32),
-        (range, kind): (LockRange, i32),
-        sleep: bool,
-        reply: ReplyEmpty,
-    ) {
+    fn set_lock(&self, request: &Request, arguments: LockArguments, reply: ReplyEmpty) {
+        let LockArguments { inode, handle, owner, pid, range, kind, sleep } = arguments;
         let mode = match translate::lock_mode(kind) {
             Ok(mode) => mode,
             Err(errno) => return reply.error(errno),
@@ -71,7 +81,8 @@ impl Adapter {
         node: Result<NewNode, Errno>,
         reply: ReplyEntry,
     ) {
-        let (name, reply) = (name.to_owned(), EntryReply(reply, Route::Name { parent }));
+        let name = name.to_owned();
+        let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
             let is_directory = node == Ok(NewNode::Directory);
@@ -79,18 +90,20 @@ impl Adapter {
                 replayed.make(parent, &name, is_directory).await
             });
         }
-        self.run_change(request, 0, reply, move |call| async move {
-            call.make(call.ino_to_change(parent).await?, &name, node?, mode).await
+        self.run_change(request, NO_DATA, reply, move |call| async move {
+            let parent = call.ino_to_change(parent).await?;
+            call.make(parent, &name, node?, mode).await
         });
     }
 
-    /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
-    /// It still writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
+    /// `fsync` and `fsyncdir`. Without write-behind, completed writes are durable, so the reply is `ENOSYS`. The kernel
+    /// takes that for success, and never asks again. It still writes mapped pages back first, and reports their errors
+    /// (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
         if self.mounted.fencing.losses().is_none() {
             return reply.error(Errno::ENOSYS);
         }
-        self.run(request, 0, reply, |call| async move { call.sync(call.ino(inode), handle).await });
+        self.run(request, NO_DATA, reply, |call| async move { call.sync(call.ino(inode), handle).await });
     }
 
     /// `unlink` and `rmdir`.
@@ -98,10 +111,11 @@ impl Adapter {
         let name = name.to_owned();
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
-            return self.run_replayed(request, reply, |replayed| ready(replayed.change_names(&[(parent, &name)])));
+            return self.run_replayed(request, reply, |replayed| ready(replayed.change_name(parent, &name)));
         }
-        self.run_change(request, 0, reply, move |call| async move {
-            call.remove(call.live_ino(parent).await?, &name, removal).await
+        self.run_change(request, NO_DATA, reply, move |call| async move {
+            let parent = call.live_ino(parent).await?;
+            call.remove(parent, &name, removal).await
         });
     }
 }
@@ -127,7 +141,8 @@ impl Filesystem for Adapter {
             _ if self.is_replay(request) => Route::Replay { parent },
             _ => Route::Name { parent },
         };
-        let (name, reply) = (name.to_owned(), LookupReply(EntryReply(reply, route)));
+        let name = name.to_owned();
+        let reply = LookupReply(EntryReply { reply, route });
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
             return self.run_replayed(
@@ -136,7 +151,7 @@ impl Filesystem for Adapter {
                 move |replayed| async move { replayed.lookup(parent, &name).await },
             );
         }
-        self.run(request, 0, reply, move |call| async move { call.lookup(call.ino(parent), &name).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.lookup(call.ino(parent), &name).await });
     }
 
     fn forget(&self, _: &Request, inode: INodeNo, lookups: u64) {
@@ -177,9 +192,13 @@ impl Filesystem for Adapter {
     }
 
     fn link(&self, request: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (name, reply) = (name.to_owned(), EntryReply(reply, Route::Name { parent }));
-        self.run_change(request, 0, reply, move |call| async move {
-            call.link(call.live_ino(inode).await.or(Err(Errno::EXDEV))?, call.ino_to_change(parent).await?, &name).await
+        let name = name.to_owned();
+        let reply = EntryReply { reply, route: Route::Name { parent } };
+        self.run_change(request, NO_DATA, reply, move |call| async move {
+            // For a link, snapshots count as another file system.
+            let ino = call.live_ino(inode).await.or(Err(Errno::EXDEV))?;
+            let parent = call.ino_to_change(parent).await?;
+            call.link(ino, parent, &name).await
         });
     }
 
@@ -203,15 +222,16 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         if self.is_replay(request) {
-            return self.run_replayed(request, reply, |replayed| {
-                ready(replayed.rename((parent, name), (new_parent, new_name)))
-            });
+            return self
+                .run_replayed(request, reply, |replayed| ready(replayed.rename(parent, name, new_parent, new_name)));
         }
-        let (name, new_name) = (name.to_owned(), new_name.to_owned());
-        self.run_change(request, 0, reply, move |call| async move {
+        let name = name.to_owned();
+        let new_name = new_name.to_owned();
+        self.run_change(request, NO_DATA, reply, move |call| async move {
             let from = translate::location(call.live_ino(parent).await?, &name)?;
             let to = translate::location(call.ino_to_change(new_parent).await?, &new_name)?;
-            call.rename(from, to, translate::rename_options(flags)?, [parent, new_parent]).await
+            let nodes = RenameNodes { from: parent, to: new_parent };
+            call.rename(from, to, translate::rename_options(flags)?, nodes).await
         });
     }
 
@@ -227,9 +247,11 @@ impl Filesystem for Adapter {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let (name, mode) = (name.to_owned(), CreateMode::new(mode, umask));
-        self.run_change(request, 0, reply, move |call| async move {
-            call.create(call.ino_to_change(parent).await?, &name, mode, flags).await
+        let name = name.to_owned();
+        let mode = CreateMode::new(mode, umask);
+        self.run_change(request, NO_DATA, reply, move |call| async move {
+            let parent = call.ino_to_change(parent).await?;
+            call.create(parent, &name, mode, flags).await
         });
     }
 
@@ -245,8 +267,9 @@ impl Filesystem for Adapter {
         reply: ReplyCreate,
     ) {
         let mode = CreateMode::new(mode, umask);
-        self.run_change(request, 0, reply, move |call| async move {
-            call.create_nameless(call.live_ino(parent).await?, mode, flags).await
+        self.run_change(request, NO_DATA, reply, move |call| async move {
+            let parent = call.live_ino(parent).await?;
+            call.create_nameless(parent, mode, flags).await
         });
     }
 
@@ -257,26 +280,30 @@ impl Filesystem for Adapter {
             let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
             return reply.opened(FileHandle(answers::HANDLE), flags);
         }
-        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && (is_alias(self.mounted.ino(inode)) || self.is_read_only()) {
+        if is_writable(flags) && (is_alias(self.mounted.ino(inode)) || self.is_read_only()) {
             return reply.error(Errno::EROFS);
         }
-        self.run(request, 0, reply, move |call| async move { call.open_checked(call.ino(inode), flags.0).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.open_checked(call.ino(inode), flags.0).await });
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.run(request, 0, DirectoryReply(reply, inode), move |call| async move { call.open_directory(inode).await });
+        let reply = DirectoryReply { reply, node: inode };
+        self.run(request, NO_DATA, reply, move |call| async move { call.open_directory(inode).await });
     }
 
+    /// A process has closed a descriptor, which ends its `fcntl` locks on the file.
     fn flush(&self, request: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
         let owners = self.mounted.locks.flushed(self.mounted.ino(inode), owner.0);
         if owners.is_empty() {
             reply.ok();
-            return self.polling.after_request(request.pid(), true);
+            let is_answered = true;
+            return self.polling.after_request(request.pid(), is_answered);
         }
         let released = self.mounted.release(self.mounted.ino(inode), owners);
-        self.run(request, 0, reply, move |call| async move { call.await_release(released).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.await_release(released).await });
     }
 
+    /// The last descriptor of a handle was closed.
     fn release(
         &self,
         _: &Request,
@@ -291,24 +318,33 @@ impl Filesystem for Adapter {
             return reply.ok();
         }
         let ino = self.mounted.ino(inode);
-        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY
-            && self.mounted.files.handles().take_written(ino)
-            && !self.mounted.proxy.queue_close(ino)
-        {
-            self.mounted.files.closes().add(ino);
+
+        // Watchers are told when a changed file is closed. With write-behind, that report can join the queue.
+        if is_writable(flags) {
+            let was_written = self.mounted.files.handles().take_written(ino);
+            if was_written {
+                let is_queued = self.mounted.proxy.queue_close(ino);
+                if !is_queued {
+                    self.mounted.files.closes().add(ino);
+                }
+            }
         }
+
         let owners = self.mounted.locks.released(ino, handle.0);
         if !owners.is_empty() {
             self.mounted.release(ino, owners);
         }
+
         self.mounted.remove_open_file(ino, handle.0);
-        self.mounted.files.handles().count_run(ino, flags.0, -1);
+        self.mounted.files.handles().end_run(ino, flags.0);
         self.mounted.files.handles().close(ino);
         if !self.mounted.files.handles().is_open(ino) {
             self.mounted.files.drafts().note_close(ino, &self.mounted.proxy, &self.mounted.runtime);
         }
+
         reply.ok();
-        self.polling.after_request(0, true);
+        let is_answered = true;
+        self.polling.after_request(UNKNOWN_THREAD, is_answered);
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
@@ -345,12 +381,14 @@ impl Filesystem for Adapter {
         // Only a read into a buffer of the caller contains the lock owner (fs/fuse/file.c, `fuse_send_read`).
         let is_page_read = caller.is_none();
         let turn = self.turn_to_read(size);
-        self.run(request, 0, reply, move |call| {
+        self.run(request, NO_DATA, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
-            let page_read = is_page_read.then(|| {
+            // A read of pages is recorded before its task begins, because it may wait there.
+            let mut page_read = None;
+            if is_page_read {
                 call.inodes().with(from.ino, |inode| inode.note_page_read(call.caller()));
-                call.mounted.files.overlay().page_read_arrived(from.ino, offset)
-            });
+                page_read = Some(call.mounted.files.overlay().page_read_arrived(from.ino, offset));
+            }
             async move {
                 let _turn = turn.await?;
                 call.read(from, handle.0, size, page_read).await
@@ -376,7 +414,8 @@ impl Filesystem for Adapter {
         let work = |call: Call| {
             let ino = call.ino(inode);
             let pending = target.register(call.mounted.files.overlay(), ino, data.len());
-            let (call, data) = (call.into_writer(keeps_setuid), Bytes::copy_from_slice(data));
+            let call = call.into_writer(keeps_setuid);
+            let data = Bytes::copy_from_slice(data);
             async move {
                 let written = call.write(Position { ino, offset }, handle.0, target, data, pending).await?;
                 // The kernel sends no `fsync` after direct IO. `O_SYNC` includes this flag.
@@ -404,13 +443,13 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let ino = self.mounted.ino(inode);
-        self.run(request, 0, reply, move |call| async move {
+        self.run(request, NO_DATA, reply, move |call| async move {
             call.into_checked_writer().allocate(ino, handle.0, mode, offset, length).await
         });
     }
 
     fn lseek(&self, request: &Request, inode: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        self.run(request, 0, reply, move |call| async move { call.seek(call.ino(inode), offset, whence).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.seek(call.ino(inode), offset, whence).await });
     }
 
     fn copy_file_range(
@@ -428,13 +467,13 @@ impl Filesystem for Adapter {
     ) {
         let from = Position { ino: self.mounted.ino(from), offset: from_offset };
         let to = Position { ino: self.mounted.ino(to), offset: to_offset };
-        self.run(request, 0, reply, move |call| async move {
+        self.run(request, NO_DATA, reply, move |call| async move {
             call.into_checked_writer().copy(from, to, to_handle.0, length).await
         });
     }
 
     fn statfs(&self, request: &Request, inode: INodeNo, reply: ReplyStatfs) {
-        self.run(request, 0, reply, move |call| async move { call.statfs(call.ino(inode)).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.statfs(call.ino(inode)).await });
     }
 
     // --- attributes
@@ -443,7 +482,8 @@ impl Filesystem for Adapter {
         if self.is_replay(request) {
             return self.run_replayed(request, reply, |replayed| replayed.get_attributes(inode));
         }
-        // At once: the requests that wait for this one may have used up the limit of those in flight.
+        // The refresher gets its reply without a task. The requests that wait for the refresher may have used up the
+        // limit of requests in flight.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
             let ino = self.mounted.ino(inode);
             return match self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).flatten() {
@@ -452,12 +492,12 @@ impl Filesystem for Adapter {
             };
         }
         let handle = handle.map(|handle| handle.0);
-        self.run(request, 0, reply, move |call| async move { call.stat(inode, handle).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.stat(inode, handle).await });
     }
 
     /// Like `getattr`, with the birth time.
     fn statx(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
-        self.run(request, 0, reply, move |call| async move { call.stat(inode, None).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.stat(inode, None).await });
     }
 
     fn setattr(
@@ -495,14 +535,14 @@ impl Filesystem for Adapter {
         let handle = handle.map(|handle| handle.0);
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
-        self.run_change(request, 0, reply, move |call| async move {
+        self.run_change(request, NO_DATA, reply, move |call| async move {
             let ino = call.ino_to_change(inode).await?;
             call.set_attributes(ino, handle, changes, keeps_setuid).await
         });
     }
 
     fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
-        self.run(request, 0, reply, move |call| async move { call.read_link(call.ino(inode)).await });
+        self.run(request, NO_DATA, reply, move |call| async move { call.read_link(call.ino(inode)).await });
     }
 
     fn setxattr(
@@ -518,10 +558,13 @@ impl Filesystem for Adapter {
         if !self.supports(name) {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        let (name, value) = (name.to_owned(), Bytes::copy_from_slice(value));
+        let name = name.to_owned();
+        let value = Bytes::copy_from_slice(value);
         self.run_change(request, value.len(), reply, move |call| async move {
             let ino = call.ino_to_change(inode).await?;
-            call.set_xattr(ino, &name, value, flags).await.inspect(|()| call.note_xattr_set(ino, &name))
+            call.set_xattr(ino, &name, value, flags).await?;
+            call.note_xattr_set(ino, &name);
+            Ok(())
         });
     }
 
@@ -540,8 +583,9 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
-        // This marks a real `chown` or `truncate` (see `privileges`). Not in the task, which may fail to start: the
-        // kernel ignores the error.
+        // The kernel reads the capabilities before a real `chown` or `truncate`, so the next change is no copy-up of
+        // overlayfs (see `privileges`). That is recorded here: the task may fail to start, and the kernel ignores
+        // errors.
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }
@@ -558,8 +602,9 @@ impl Filesystem for Adapter {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let name = name.to_owned();
-        self.run_change(request, 0, reply, move |call| async move {
-            call.remove_xattr(call.ino_to_change(inode).await?, &name).await
+        self.run_change(request, NO_DATA, reply, move |call| async move {
+            let ino = call.ino_to_change(inode).await?;
+            call.remove_xattr(ino, &name).await
         });
     }
 
@@ -578,8 +623,9 @@ impl Filesystem for Adapter {
         reply: ReplyLock,
     ) {
         // Only fcntl has this request.
-        let (owner, range) = (LockOwner::Posix(owner.0), translate::lock_range(start, end));
-        self.run(request, 0, reply, move |call| async move {
+        let owner = LockOwner::Posix(owner.0);
+        let range = translate::lock_range(start, end);
+        self.run(request, NO_DATA, reply, move |call| async move {
             call.test_lock(call.ino(inode), owner, range, translate::lock_mode(kind)?).await
         });
     }
@@ -597,8 +643,9 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
-        let (owner, range) = (LockOwner::Posix(owner.0), translate::lock_range(start, end));
-        self.set_lock(request, (inode, handle), (owner, pid), (range, kind), sleep, reply);
+        let owner = LockOwner::Posix(owner.0);
+        let range = translate::lock_range(start, end);
+        self.set_lock(request, LockArguments { inode, handle, owner, pid, range, kind, sleep }, reply);
     }
 
     fn flock(
@@ -612,11 +659,13 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
-        let (owner, range) = (LockOwner::Flock(owner.0), LockRange { start: 0, end: u64::MAX });
-        self.set_lock(request, (inode, handle), (owner, pid), (range, kind), sleep, reply);
+        let owner = LockOwner::Flock(owner.0);
+        let range = LockRange { start: 0, end: u64::MAX };
+        self.set_lock(request, LockArguments { inode, handle, owner, pid, range, kind, sleep }, reply);
     }
 
-    /// Programs expect `EINTR` only from a wait for a lock. fuser calls again if the wait's handler is still running.
+    /// The caller of a request has got a signal. Only a wait for a lock ends, because programs expect `EINTR` only from
+    /// that. fuser calls again if the wait's handler is still running.
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
         if let Some(signal) = self.lock_waits.lock().get(&id) {
             let _ = signal.set(());
@@ -662,4 +711,8 @@ impl Filesystem for Adapter {
     ) {
         reply.error(Errno::ENOSYS);
     }
+}
+
+fn is_writable(flags: OpenFlags) -> bool {
+    flags.0 & libc::O_ACCMODE != libc::O_RDONLY
 }

@@ -1,4 +1,8 @@
-//! One trait for all types of replies that fuser has.
+//! Turns the result of an operation into a reply to the kernel.
+//!
+//! fuser has one type for each kind of reply, and [`Respond`] is one trait for all of them. A reply also tells the
+//! kernel what it may cache: for how long it may keep attributes and names, and whether an open file uses the page
+//! cache.
 
 use super::abi::translate::{GENERATION, NO_INODE, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::files::handles::OpenGuard;
@@ -19,8 +23,8 @@ use keelfs_fs::{Answer, Attributes, FileKind, Ino, LockHolder, Query, Space};
 use keelfs_proxy::Capacity;
 use std::time::Duration;
 
-/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). Direct IO: a read from cached pages
-/// is not atomic. Parallel writes: the cluster orders them, so the kernel need not.
+/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). Direct IO: a read from cached
+/// pages is not atomic. Parallel writes: the cluster orders them, so the kernel need not.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 /// How long the kernel may cache attributes in a snapshot. They never change, but the snapshot may be deleted.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
@@ -41,22 +45,34 @@ pub trait Respond: Send + 'static {
 }
 
 impl Mounted {
-    /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
-    fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
-        let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
-        let settle = || self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
-        let is_certain = self.kernel.directory_nodes().has_one_stable_node(ino)
-            && (settle() == Some(true) || self.is_steady(attributes, *caller));
+    /// Send a reply with attributes. `send` gets the time for which the kernel may cache them as the answer to `query`.
+    fn send_with_time(&self, query: &Query, reported: &Reported, send: impl FnOnce(Duration)) {
+        let Reported { attributes, caller } = reported;
+        let ino = attributes.ino;
+
+        // The kernel may cache only attributes that it certainly has already: settled or steady ones.
+        let mut is_certain = false;
+        if self.kernel.directory_nodes().has_one_stable_node(ino) {
+            let drops_acls = !matches!(query, Query::Lookup { .. });
+            let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
+            is_certain = is_settled == Some(true) || self.is_steady(attributes, *caller);
+        }
         if let Some(alias) = self.files.handles().alias(ino) {
             return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
-        // A handle that has lost its locks must not read cached pages.
-        let may_cache =
-            is_certain && !(self.uses_page_cache(ino) && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
-        // Held until the reply is sent, so that no notification comes first.
-        let held = may_cache.then(|| self.proxy.hold_attributes(ino)).flatten();
-        let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
-        send(validity.map_or(Duration::ZERO, |validity| self.kernel.grant_attributes(ino, &validity)));
+
+        // The kernel must ask before it reads cached pages of a locked file, so that a handle fails once it has lost
+        // its locks.
+        let is_locked_with_pages = || self.uses_page_cache(ino) && self.locks.is_locked(ino);
+        let may_cache = is_certain && !is_locked_with_pages() && !self.root.is_followed(ino);
+
+        // The proxy's cache is held until the reply is sent, so that no notification of a change overtakes the reply.
+        let held = if may_cache { self.proxy.hold_attributes(ino) } else { None };
+        let time = match held.as_ref().and_then(|held| held.validity(query, attributes)) {
+            Some(validity) => self.kernel.grant_attributes(ino, &validity),
+            None => Duration::ZERO,
+        };
+        send(time);
     }
 
     /// Whether the kernel may cache attributes that have not settled.
@@ -76,31 +92,42 @@ impl Mounted {
         self.options.pages || self.locks.indexes().needs_page_cache(ino)
     }
 
-    /// The reply to a program that opens a file with these flags.
+    /// The handle and the flags in the reply to a program that opens a file with these `open(2)` flags.
     fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
-        self.files.handles().count_run(ino, flags, 1);
-        let handle = FileHandle(open.into_handle().0 | if flags & libc::O_DSYNC == 0 { 0 } else { SYNCS });
-        // SQLite uses none of these flags. Through the page cache, the kernel would split an append.
+        self.files.handles().begin_run(ino, flags);
+        let mut handle = open.into_handle().0;
+        if flags & libc::O_DSYNC != 0 {
+            handle |= SYNCS;
+        }
+
+        // Before Linux 6.6, SQLite can map its index only without direct IO. It uses none of these flags. Through the
+        // page cache, the kernel would split an append.
         let stays_direct = flags & (libc::O_WRONLY | libc::O_APPEND | libc::O_DIRECT) != 0;
         if !stays_direct && self.locks.indexes().needs_page_cache(ino) {
-            return (FileHandle(handle.0 | READS_PAGES), FopenFlags::empty());
+            return (FileHandle(handle | READS_PAGES), FopenFlags::empty());
         }
         if !self.options.pages {
-            return (handle, FILE_FLAGS);
+            return (FileHandle(handle), FILE_FLAGS);
         }
+
+        // With the option `pages`, the kernel keeps current pages across opens, and read-only handles read from them.
+        let has_current_pages =
+            self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
         let mut kept = FopenFlags::empty();
-        if self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages()) == Some(true) {
-            // The overlay has forgotten them if nobody had the file open.
+        if has_current_pages == Some(true) {
+            // Tell the overlay that the file has pages. It has forgotten them if nobody had the file open.
             drop(self.files.overlay().page_read_arrived(ino, 0));
             kept = FopenFlags::FOPEN_KEEP_CACHE;
         }
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
-            libc::O_RDONLY => (FileHandle(handle.0 | READS_PAGES), kept),
-            _ => (handle, kept | FILE_FLAGS),
+            libc::O_RDONLY => (FileHandle(handle | READS_PAGES), kept),
+            _ => (FileHandle(handle), kept | FILE_FLAGS),
         }
     }
 }
 
+/// Implement [`Respond`] for a reply of fuser: `respond!(reply type, result type, |reply, result| send it)`. The
+/// closure may take the mount as its second argument. An error is sent as its number.
 macro_rules! respond {
     ($reply:ty, $with:ty, |$r:ident, $value:pat_param| $answer:expr) => {
         respond!($reply, $with, |$r, _mounted, $value| $answer);
@@ -156,17 +183,24 @@ respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
 // Used space is what files hold. The rest of the log is neither used nor available until it is reclaimed.
 respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     let blocks = |bytes: u64| bytes / u64::from(STATFS_BLOCK_BYTES);
-    let (used, on_disk) = (blocks(space.usage.bytes), blocks(capacity.free_bytes));
+    let used = blocks(space.usage.bytes);
+    let free_on_disk = blocks(capacity.free_bytes);
     // Files that share data can add up to more than the size of the disk.
-    let total = blocks(capacity.total_bytes).max(used.saturating_add(on_disk));
-    // Inodes need no space of their own on disk, so at least as many can be created as there are free blocks.
-    let inodes = space.usage.inodes.saturating_add(on_disk);
+    let disk_blocks = blocks(capacity.total_bytes).max(used.saturating_add(free_on_disk));
+
     // Below a quota, the quota is the file system.
-    let (total, free) =
-        space.bytes.map_or((total, total.saturating_sub(used)), |quota| (blocks(quota.limit), blocks(quota.available)));
-    let (inodes, free_inodes) = space.files.map_or((inodes, on_disk), |quota| (quota.limit, quota.available));
-    let (block, name) = (STATFS_BLOCK_BYTES, NAME_BYTES_MAX as u32);
-    reply.statfs(total, free, free.min(on_disk), inodes, free_inodes, block, name, block)
+    let (total, free) = match space.bytes {
+        Some(quota) => (blocks(quota.limit), blocks(quota.available)),
+        None => (disk_blocks, disk_blocks.saturating_sub(used)),
+    };
+    let (inodes, free_inodes) = match space.files {
+        Some(quota) => (quota.limit, quota.available),
+        // Inodes need no space of their own on disk, so at least as many can be created as there are free blocks.
+        None => (space.usage.inodes.saturating_add(free_on_disk), free_on_disk),
+    };
+    let available = free.min(free_on_disk);
+    let name_bytes = NAME_BYTES_MAX as u32;
+    reply.statfs(total, free, available, inodes, free_inodes, STATFS_BLOCK_BYTES, name_bytes, STATFS_BLOCK_BYTES)
 });
 
 /// The reply to `setattr`. The kernel may not cache its attributes, because no notification discards this reply.
@@ -183,12 +217,15 @@ impl Respond for SetattrReply {
 }
 
 /// A reply with an inode, and the route by which the request has reached it.
-pub struct EntryReply(pub ReplyEntry, pub Route);
+pub struct EntryReply {
+    pub reply: ReplyEntry,
+    pub route: Route,
+}
 
 impl Respond for EntryReply {
     type With = Entry;
     fn respond(self, outcome: Result<Entry, Errno>, mounted: &Mounted) {
-        let EntryReply(reply, route) = self;
+        let EntryReply { reply, route } = self;
         let Entry { attributes, query, lookup, may_cache_name, caller } = match outcome {
             Ok(entry) => entry,
             Err(errno) => return reply.error(errno),
@@ -219,26 +256,33 @@ impl Respond for LookupReply {
         if let Some(outcome) = outcome.transpose() {
             return self.0.respond(outcome, mounted);
         }
-        let LookupReply(EntryReply(reply, _)) = self;
+        let LookupReply(EntryReply { reply, .. }) = self;
         reply.entry_with_ttls(&Duration::ZERO, &mounted.kernel.name_time(), &NO_INODE, GENERATION);
     }
 }
 
 /// The reply to `opendir`. It has no flags, because the kernel caches no listings.
-pub struct DirectoryReply(pub ReplyOpen, pub INodeNo);
+pub struct DirectoryReply {
+    pub reply: ReplyOpen,
+    /// The node that is opened.
+    pub node: INodeNo,
+}
 
 impl Respond for DirectoryReply {
     type With = Opened;
     fn respond(self, outcome: Result<Opened, Errno>, mounted: &Mounted) {
         match outcome {
             Ok(opened) => {
-                let handle = FileHandle(opened.open.into_handle().0 | if opened.is_unchecked { UNCHECKED } else { 0 });
-                if self.1 == INodeNo::ROOT {
-                    mounted.root.note_open(handle.0, opened.attributes.ino);
+                let mut handle = opened.open.into_handle().0;
+                if opened.is_unchecked {
+                    handle |= UNCHECKED;
                 }
-                self.0.opened(handle, FopenFlags::empty())
+                if self.node == INodeNo::ROOT {
+                    mounted.root.note_open(handle, opened.attributes.ino);
+                }
+                self.reply.opened(FileHandle(handle), FopenFlags::empty())
             }
-            Err(errno) => self.0.error(errno),
+            Err(errno) => self.reply.error(errno),
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 const UNMOUNT_TIME: Duration = Duration::from_secs(3);
 const UNMOUNT_POLL: Duration = Duration::from_millis(10);
 
-/// The place of a mount of this process.
+/// Where this process has mounted the tree.
 #[derive(Clone)]
 pub(crate) struct MountedAt {
     pub path: PathBuf,
@@ -67,6 +67,7 @@ impl Mount {
         self.activity.clone()
     }
 
+    /// A handle that lists the processes which this mount refuses after a loss.
     pub fn fences(&self) -> Fences {
         self.fences.clone()
     }

@@ -11,6 +11,7 @@ use crate::memory::MemoryLimit;
 use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
+use crate::mount::table::MountEntry;
 use crate::mount::{self, MountError, kernel, table};
 use crate::mounted::Mounted;
 use crate::operations;
@@ -22,7 +23,7 @@ use keelfs_fs::Object;
 use keelfs_fs::{Ino, MountProfile};
 use keelfs_proxy::{Freshness, OnDrop, Proxy, WriteBehind};
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -46,12 +47,19 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
-    /// Also of a mount in another namespace.
+    /// The major and minor number of the mount. Unlike the device in `at`, this is also set for another namespace.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
     /// The device that delivers the kernel's requests; `None` after the mount is served or has ended.
     requests: Option<OwnedFd>,
     owns_process: bool,
+}
+
+/// What the thread that mounts finds in the mount's namespace.
+struct NewMount {
+    requests: OwnedFd,
+    entry: Option<MountEntry>,
+    path: PathBuf,
 }
 
 impl Unserved {
@@ -60,16 +68,24 @@ impl Unserved {
         if let Some(why) = kernel::obstacle() {
             return Err(MountError::Refused { why });
         }
-        options.without_effect.iter().for_each(|(word, why)| mount::warn_without_effect(word, why));
-        kernel::warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        for (option, why) in &options.without_effect {
+            mount::warn_without_effect(option, why);
+        }
+        for warning in kernel::warnings() {
+            tracing::warn!("{warning}");
+        }
+
         // Opened outside the namespace, which may not have the device.
         let device = mount::device()?;
         let made = namespace.run(|| {
             let path = mount::canonical(at)?;
             mount::clear(&path)?;
-            Ok((mount::mount(&path, &options, device)?, table::mounted_at(&path), path))
+            let requests = mount::mount(&path, &options, device)?;
+            let entry = table::mounted_at(&path);
+            Ok(NewMount { requests, entry, path })
         });
-        let (requests, entry, path) = made.map_err(|error| mount::refused(&error))??;
+        let NewMount { requests, entry, path } = made.map_err(|error| mount::refused(&error))??;
+
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
         let device_numbers = entry.and_then(|entry| entry.device_numbers());
         Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false })
@@ -100,7 +116,8 @@ impl Unserved {
         self.serve_path(proxy, (root, b""), runtime)
     }
 
-    /// The same for the directory that is at this path now. Whenever another one is there, the mount shows that.
+    /// As [`Unserved::serve`], for the directory `root` that is at `path` in the tree now. Whenever another directory
+    /// takes that path, the mount shows the new one.
     pub fn serve_path(
         mut self,
         proxy: Proxy,
@@ -125,8 +142,11 @@ impl Unserved {
         let event_loops = fuser::Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(failed)?;
         let notifier = event_loops.notifier();
         configure_proxy(&mounted);
-        let follow = || mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone()));
-        let follower = self.options.notify.then(follow);
+        // The events are followed from before the first request is served, so that no watcher misses one.
+        let mut follower = None;
+        if self.options.notify {
+            follower = Some(mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone())));
+        }
 
         let mount = Mount::start(self.at.clone(), event_loops, &mounted).map_err(failed)?;
         self.requests = None;
@@ -192,7 +212,8 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
         let inodes = mounted.kernel.inodes().clone();
         let overlay = mounted.files.overlay().clone();
-        // Versions tell which of the kernel's pages are current.
+        // The changes of a file with pages must not be queued. Only its version tells which pages are current, and a
+        // queued change has no version.
         let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
         proxy.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
         proxy.tell_programs_apart(losses);
@@ -202,7 +223,7 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     }
 }
 
-/// The function that passes on what the proxy drops.
+/// A callback for the proxy, which passes the objects of a change on to `tell` while the mount exists.
 fn tell_kernel(mounted: &Arc<Mounted>, tell: fn(&KernelCache, Option<&[Object]>)) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {

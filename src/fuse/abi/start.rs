@@ -9,13 +9,16 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use tokio::runtime::Handle;
 
+/// The waker of a task's first poll. It hands the task to the runtime.
 struct TaskWaker {
     runtime: Handle,
     state: Mutex<TaskState>,
 }
 
 enum TaskState {
+    /// The thread that has read the request is still polling the task.
     FirstPoll,
+    /// The first poll has returned, and the task waits for its wake-up.
     Pending(BoxFuture<'static, ()>),
     Woken,
 }
@@ -29,7 +32,7 @@ impl Wake for TaskWaker {
     }
 }
 
-/// Returns whether the task has ended already.
+/// Poll a task once on this thread, and leave the rest to the runtime. Returns whether the task has ended already.
 pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     let _context = runtime.enter();
     let task_waker = Arc::new(TaskWaker { runtime: runtime.clone(), state: Mutex::new(TaskState::FirstPoll) });
@@ -37,7 +40,9 @@ pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     if task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
         return true;
     }
+
     let before = std::mem::replace(&mut *task_waker.state.lock(), TaskState::Pending(task));
+    // A wake-up during the first poll has found no task to spawn, so repeat it.
     if matches!(before, TaskState::Woken) {
         waker.wake();
     }

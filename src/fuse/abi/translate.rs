@@ -139,11 +139,12 @@ fn timestamp(time: SystemTime) -> Timestamp {
         }
         Err(before) => {
             let before = before.duration();
-            let (nanos, borrowed) = match before.subsec_nanos() {
+            let (nanos, borrowed_second) = match before.subsec_nanos() {
                 0 => (0, 0),
                 nanos => (NANOS_PER_SECOND - nanos, 1),
             };
-            Timestamp { seconds: 0i64.saturating_sub_unsigned(before.as_secs()).saturating_sub(borrowed), nanos }
+            let seconds = 0i64.saturating_sub_unsigned(before.as_secs()).saturating_sub(borrowed_second);
+            Timestamp { seconds, nanos }
         }
     }
 }

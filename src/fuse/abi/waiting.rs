@@ -1,10 +1,14 @@
 //! Waiting for the cluster, in such a way that the caller can still be killed.
 //!
-//! A process cannot end until its request gets a reply. A wait for a lock has no deadline, and ends on any signal, which
-//! the kernel reports with `FUSE_INTERRUPT`. Other requests must outlast a handled signal, but that report does not name
-//! the signal, and comes only once. So they end at their deadline, and after a second of waiting the mount checks
-//! regularly whether the caller is killed.
+//! A process cannot end until its request gets a reply. The kernel reports a signal to the caller with
+//! `FUSE_INTERRUPT`.
+//!
+//! * A wait for a lock has no deadline, and ends on any signal ([`until_signal`]).
+//! * Other requests must outlast a signal that the program handles. But the kernel's report does not name the signal,
+//!   and comes only once. So these requests end at their deadline. After a second of waiting, the mount also checks
+//!   regularly whether the caller is killed ([`bounded`]).
 
+use crate::callers::UNKNOWN_THREAD;
 use crate::callers::signals::is_killed;
 use fuser::Errno;
 use std::future::Future;
@@ -20,8 +24,9 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Set when the caller has got a signal.
 pub type Signal = tokio::sync::SetOnce<()>;
 
-/// Run `work`, which ends by itself after the signal. A living caller must learn whether its command has taken effect, so
-/// the work is abandoned only for a killed one. If the mount cannot see the caller, `timeout` stands in for that.
+/// Run `work`, which ends by itself after the signal. A living caller must learn whether its command has taken effect,
+/// so the work is abandoned only for a killed caller. If the mount cannot see the caller, it abandons the work once
+/// `timeout` has passed after the signal.
 pub async fn until_signal(
     tid: u32,
     signal: &Signal,
@@ -32,7 +37,7 @@ pub async fn until_signal(
     tokio::select! {
         outcome = &mut work => outcome,
         () = signal.wait() => match tid {
-            0 => bounded(tid, Instant::now() + timeout, work).await,
+            UNKNOWN_THREAD => bounded(tid, Instant::now() + timeout, work).await,
             _ => unless_killed(tid, work).await,
         },
     }

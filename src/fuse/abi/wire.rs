@@ -14,6 +14,7 @@ struct Header {
 }
 
 const HEADER_BYTES: usize = 40;
+/// Types of requests, from linux/fuse.h.
 const READ: u32 = 15;
 const WRITE: u32 = 16;
 const RELEASE: u32 = 18;

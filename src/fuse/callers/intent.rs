@@ -1,5 +1,8 @@
-//! Whether a thread looks up a name in order to create it. The kernel does not say that, but `/proc` shows the thread's
-//! system call and its memory to those who may trace it.
+//! Whether a thread looks up a name in order to create it.
+//!
+//! The mount needs that for [`.snapshots`](crate::operations::snapshots): `mkdir .snapshots` succeeds only if the
+//! lookup before it finds nothing. A lookup request does not say what the caller intends. But `/proc` shows the
+//! thread's system call and its memory to those who may trace it.
 
 use keelfs_base::limits::PATH_BYTES_MAX;
 use keelfs_base::proc;
@@ -7,20 +10,23 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// The call of a thread is shown only once it sleeps.
+/// `/proc` shows the call of a thread only once the thread sleeps. The mount looks so often, with this pause.
 const TRIES: usize = 200;
 const PAUSE: Duration = Duration::from_micros(250);
 
 /// The last name of the path that this thread is creating. `None`: it does something else, or cannot be seen. Blocks.
 pub fn created_name(tid: u32) -> Option<Vec<u8>> {
+    // The line has the number of the call in decimal, and then its arguments in hexadecimal.
     let line = system_call(tid)?;
     let mut words = line.split(' ');
     let call = words.next()?.parse().ok()?;
     let arguments: Vec<u64> = words.map_while(|word| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()).collect();
     let address = new_path(call, *arguments.first_chunk()?)?;
-    let mut path = [0; PATH_BYTES_MAX];
-    let length = File::open(proc::path(tid, "mem")?).ok()?.read_at(&mut path, address).ok()?;
-    let path = path[..length].split(|byte| *byte == 0).next()?;
+
+    let memory = File::open(proc::path(tid, "mem")?).ok()?;
+    let mut buffer = [0; PATH_BYTES_MAX];
+    let length = memory.read_at(&mut buffer, address).ok()?;
+    let path = buffer[..length].split(|byte| *byte == 0).next()?;
     path.rsplit(|byte| *byte == b'/').find(|name| !name.is_empty()).map(<[u8]>::to_vec)
 }
 
@@ -36,7 +42,7 @@ fn system_call(tid: u32) -> Option<String> {
     None
 }
 
-/// The argument of a system call that is a path to be created.
+/// The address of the path that this system call creates. `None`: it creates nothing.
 fn new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
     let position = match call {

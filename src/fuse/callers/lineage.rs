@@ -1,12 +1,16 @@
 //! A caller's process and its ancestors. They tell whether the caller relies on a lock.
+//!
+//! For example, a shell takes a lock, and then starts `cp`. The lineage of `cp` contains the shell, and `cp` has
+//! started after the lock was taken. So if the lock is lost, the changes of `cp` must fail too.
 
 use super::process::{Process, Ticks};
 use keelfs_base::proc;
 
-/// The name of the process between `keelfs lock` and its command. Not `keelfs`, so that `pkill keelfs` leaves it.
+/// The name of the *guard*: the process between `keelfs lock` and its command. It is not named `keelfs`, so that
+/// `pkill keelfs` leaves it running.
 pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
-/// The guard takes this name before it kills the command, and so before the lock can pass on. A name reaches all mounts
-/// of the machine: also from a container, without a network, and without any right.
+/// The guard takes this name before it kills the command, and so before another holder can get the lock. All mounts of
+/// the machine can read the name of a process: also that of a container, without a network, and without any right.
 pub const LOST_GUARD_NAME: &std::ffi::CStr = c"lock-lost";
 
 /// A process, then its parent, and so on. `None`: the caller cannot be identified.
@@ -19,7 +23,7 @@ impl Lineage {
         Lineage(Process::of_thread(tid).map(|process| process.with_ancestors().collect()))
     }
 
-    /// The same for the caller of an earlier request. If it has ended, it relies on no lock.
+    /// The lineage of the caller of an earlier request. If that thread has ended, it relies on no lock.
     pub fn of_former_caller(tid: u32) -> Lineage {
         match Lineage::of_thread(tid) {
             Lineage(None) if proc::has_ended(tid) => Lineage(Some(Vec::new())),
@@ -31,17 +35,21 @@ impl Lineage {
         self.0.as_ref()?.first()
     }
 
-    /// Whether this may be the process that had this id at that time, or belong to what that process has started since.
+    /// Whether this may be the process that had the id `pid` at the time `since`, or stem from a child that it has
+    /// started after that time.
     pub fn may_stem_from(&self, pid: u32, since: Ticks) -> bool {
         let Some(processes) = &self.0 else { return true };
         match processes.iter().position(|process| process.pid == pid && process.started <= since) {
             None => false,
             Some(0) => true,
-            Some(position) => processes[position - 1].started >= since,
+            Some(position) => {
+                let child = &processes[position - 1];
+                child.started >= since
+            }
         }
     }
 
-    /// Whether the process ran under a `keelfs lock` whose lock may have passed on. Does not block.
+    /// Whether the process ran under a `keelfs lock` whose lock may have another holder by now. Does not block.
     pub fn has_lost_guard(&self) -> bool {
         let Some(process) = self.process() else { return false };
         let names = [GUARD_NAME.to_bytes(), LOST_GUARD_NAME.to_bytes()];
@@ -49,7 +57,7 @@ impl Lineage {
         guards.any(|guard| match proc::living_name(guard.pid) {
             Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => false,
             Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => true,
-            // A guard waits for all processes with its SID, unless it is killed.
+            // The guard has ended. It waits for all processes with its SID, so if this is one of them, it was killed.
             _ => proc::number(process.pid, "NSsid:") == Some(guard.sid),
         })
     }

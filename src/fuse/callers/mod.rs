@@ -1,14 +1,17 @@
 //! Who has sent a request. The kernel names only a thread, so all else comes from [`/proc`](keelfs_base::proc).
 //!
-//! A [program](program::Program) is what a loss of changes concerns: the processes with one *SID*, and those that work
-//! for them. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session" always means the
-//! mount's session with the cluster.
+//! The mount needs to know more for checks of permissions, and after a *loss*: when its session with the cluster ends,
+//! locks and queued changes are lost, and the processes that rely on them must get errors. For example, a shell script
+//! has lost its lock, and then starts `cp`. That `cp` must fail, although it has never held the lock itself.
 //!
-//! A lock concerns a part of a program: the [lineage](lineage::Lineage) that descends from the process that took the
-//! lock.
+//! * A lost lock concerns the process that took the lock, and what it has started since. A caller's
+//!   [lineage](lineage::Lineage) shows whether it is one of them.
+//! * Lost changes concern a whole [program](program::Program): the processes with one *SID*, and those that work for
+//!   them. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session" always means the
+//!   mount's session with the cluster.
 //!
-//! **A caller that cannot be identified counts as whoever has suffered a loss.** The kernel gives all callers from
-//! other pid namespaces the id 0. These can be mistaken only for each other, so they count as one old process.
+//! **A caller that cannot be identified counts as affected by every loss.** The kernel gives all callers from other pid
+//! namespaces the id 0. These can be mistaken only for each other, so they count as one old process.
 //!
 //! | module | tells |
 //! |---|---|
@@ -30,3 +33,6 @@ pub mod replay;
 pub mod rights;
 pub mod signals;
 pub mod threads;
+
+/// The thread id of a caller that the mount cannot see, because it is in another pid namespace.
+pub const UNKNOWN_THREAD: u32 = 0;

@@ -1,5 +1,6 @@
 //! One process, as `/proc/<pid>/stat` shows it.
 
+use super::UNKNOWN_THREAD;
 use keelfs_base::{cgroup, proc};
 use procfs_core::process::{Stat, StatFlags};
 use serde::{Deserialize, Serialize};
@@ -9,13 +10,13 @@ use std::time::Duration;
 pub const GENERATIONS_MAX: usize = 128;
 /// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
-/// The SID of all threads of the kernel, which is named after their parent `kthreadd`. `/proc` shows 0 for them, but
-/// also for all that process 1 starts without `setsid`.
+/// The SID that all threads of the kernel get here: the process id of their parent `kthreadd`. `/proc` shows the SID 0
+/// for them, but also for all that process 1 starts without `setsid`.
 const KERNEL_SID: u32 = 2;
-/// So many characters of a cgroup's name are shown. That of a container has an id of 64 digits.
+/// So many characters of a cgroup's name are shown. The name of a container's cgroup has an id of 64 digits.
 const CGROUP_CHARACTERS_SHOWN: usize = 48;
 
-/// A time since the boot, as exact as the start of a process is known.
+/// A time since the boot, in the unit in which `/proc` shows the start of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticks(u64);
 
@@ -25,7 +26,7 @@ impl Ticks {
     }
 }
 
-/// The default stands for all callers with the id 0.
+/// A process. The default value stands for all callers from other pid namespaces, which have the id 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Process {
     pub pid: u32,
@@ -40,7 +41,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Blocks while the process is in `execve`, where it may wait for this mount (`do_task_stat` in fs/proc/array.c).
+    /// `None`: `/proc` does not show the process. Blocks while the process is in `execve`, where it may wait for this
+    /// mount (`do_task_stat` in fs/proc/array.c).
     pub fn read(pid: u32) -> Option<Process> {
         let stat: Stat = proc::parse(pid, "stat")?;
         let is_kernel_thread = stat.flags & StatFlags::PF_KTHREAD.bits() != 0;
@@ -58,7 +60,7 @@ impl Process {
 
     /// The process of a caller. `None`: it cannot be identified. Blocks as [`Process::read`] does.
     pub fn of_thread(tid: u32) -> Option<Process> {
-        if tid == 0 { Some(Process::default()) } else { Process::read(proc::process_of(tid)?) }
+        if tid == UNKNOWN_THREAD { Some(Process::default()) } else { Process::read(proc::process_of(tid)?) }
     }
 
     /// The process that had this id at that time, if it still runs. Blocks as [`Process::read`] does.
@@ -76,10 +78,12 @@ impl Process {
         std::iter::successors(Some(self), Process::parent).take(GENERATIONS_MAX)
     }
 
-    /// Whether it still runs the code of this parent. A daemon does not: its parent has only adopted it.
+    /// Whether the process was forked from this parent, and still runs the same code. A daemon was not: its parent has
+    /// only adopted it.
     pub fn is_copy_of(&self, parent: &Process) -> bool {
-        let is_hidden = self.stack == 0 || parent.stack == 0;
-        let has_same_stack = if is_hidden { parent.pid != 1 } else { self.stack == parent.stack };
+        let is_stack_hidden = self.stack == 0 || parent.stack == 0;
+        // Without the stacks, only a child of process 1 counts as adopted.
+        let has_same_stack = if is_stack_hidden { parent.pid != 1 } else { self.stack == parent.stack };
         self.has_flag(StatFlags::PF_FORKNOEXEC) && has_same_stack && !self.is_zombie
     }
 
@@ -96,14 +100,14 @@ impl Process {
         self.flags & flag.bits() != 0
     }
 
-    /// `postgres (process 812 in postgresql.service)`
+    /// A text for users, such as `postgres (process 812 in postgresql.service)`.
     pub fn describe(&self) -> String {
         if self.pid == 0 {
             return "programs in other pid namespaces".into();
         }
         let cgroup = cgroup::of(self.pid).unwrap_or_default();
-        let unit: String =
-            cgroup.rsplit('/').next().unwrap_or_default().chars().take(CGROUP_CHARACTERS_SHOWN).collect();
+        let last_name = cgroup.rsplit('/').next().unwrap_or_default();
+        let unit: String = last_name.chars().take(CGROUP_CHARACTERS_SHOWN).collect();
         let place = if unit.is_empty() { unit } else { format!(" in {unit}") };
         format!("{} (process {}{place})", self.name, self.pid)
     }

@@ -1,7 +1,8 @@
-//! The program to which a caller belongs.
+//! The program to which a caller belongs. When queued changes are lost, the mount refuses whole programs, so that the
+//! next command of a script does not build on the lost changes of the last one.
 //!
-//! A program is all processes with one SID, such as a login, a service or a container. It includes the processes that
-//! work for it under another SID:
+//! A program is all processes with one SID (the id that setsid(2) assigns), such as a login, a service or a container.
+//! It includes the processes that work for it under another SID:
 //!
 //! * those that it has begun by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
 //! * those that it has begun through `su` or `sudo`.
@@ -16,12 +17,13 @@ use xxhash_rust::xxh3::xxh3_64;
 /// These programs run a command with a new SID, and their caller waits for it.
 const USER_SWITCHERS: [&str; 3] = ["su", "sudo", "runuser"];
 
-/// The default is a caller that cannot be identified.
+/// The program of one caller. The default value stands for a caller that cannot be identified.
 #[derive(Debug, Default)]
 pub struct Program {
-    /// The oldest known process with the caller's SID, then the same for the process for which it works, and so on.
+    /// The *head* of a SID is its oldest known process. First comes the head of the caller's SID, then the head of the
+    /// SID for which that one works, and so on.
     heads: Vec<Process>,
-    /// A hash of its path.
+    /// A hash of the path of the program's cgroup.
     pub cgroup: u64,
     /// The cgroup is that of a service or a container, and not that of a login or of the whole machine.
     pub is_service: bool,
@@ -43,7 +45,7 @@ impl Program {
         self.heads.last()
     }
 
-    /// The caller's SID comes first.
+    /// The SIDs of the program. That of the caller comes first.
     pub fn sids(&self) -> impl Iterator<Item = u32> {
         self.heads.iter().map(|head| head.sid)
     }
@@ -57,15 +59,15 @@ impl Program {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
-    /// Whether a process of the program with a chosen SID may have existed at that time. A worker of the kernel is no
-    /// program.
+    /// Whether a part of the program whose SID `is_chosen` may have existed at that time. That is always true for a
+    /// caller that cannot be identified, and never for a worker of the kernel.
     pub fn may_have_run(&self, at: Ticks, is_chosen: impl Fn(u32) -> bool) -> bool {
         let has_run = |head: &Process| head.started <= at && is_chosen(head.sid) && !head.is_kernel_worker();
         self.heads.is_empty() || self.heads.iter().any(has_run)
     }
 }
 
-/// The leader of a process's SID. If the leader has ended, the oldest ancestor with that SID.
+/// The head of a process's SID: its leader, or if the leader has ended, the oldest ancestor with that SID.
 fn head_of_sid(member: Process) -> Process {
     // All threads of the kernel have one SID, and one parent that began at the boot.
     if member.is_kernel_thread() {
@@ -76,7 +78,7 @@ fn head_of_sid(member: Process) -> Process {
     Process::read(sid).or_else(oldest).unwrap_or(member)
 }
 
-/// The process for which this head works.
+/// The process of another SID for which this head works, by the two rules above.
 fn originator_of(head: &Process) -> Option<Process> {
     let parent = head.parent().filter(|parent| parent.sid != head.sid)?;
     let is_part_of_parent = head.is_copy_of(&parent) && cgroup::of(head.pid) == cgroup::of(parent.pid);

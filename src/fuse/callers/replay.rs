@@ -1,22 +1,37 @@
-//! What the [replay process](crate::replay) is shown instead of the present, while it repeats one change.
+//! What the mount shows to its [replay process](crate::replay), which repeats the changes of other mounts as system
+//! calls, so that the kernel raises inotify events.
+//!
+//! For example, another mount has removed `a`. The replay process calls `unlink("a")`, which succeeds only if its
+//! lookup still finds `a`. So during that call, the mount shows this one process the name as it was before. The name
+//! leads to the real inode, or to a *placeholder*: an inode that exists only in the kernel.
 
+use super::UNKNOWN_THREAD;
 use keelfs_fs::{Ino, Location, LogIndex, Name};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Inodes of the tree never get numbers from this one on.
+/// The first number of a placeholder. Inodes of the tree never get numbers from this one on.
 const PLACEHOLDERS: u64 = 1 << 62;
 /// How long a reply waits for the replay, which may itself wait for a lock that the caller holds.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
+
+/// A name as the replay process sees it.
+#[derive(Clone)]
+pub struct ShownName {
+    pub at: Location,
+    /// `None`: the name does not exist.
+    pub ino: Option<Ino>,
+}
 
 #[derive(Default)]
 pub struct ReplayState {
     /// The replay process; 0: there is none.
     pid: AtomicU32,
-    /// Some names, each with the inode that is shown there, if any.
-    names: Mutex<Vec<(Location, Option<Ino>)>>,
+    /// The names that are shown instead of the present ones, during the current call.
+    names: Mutex<Vec<ShownName>>,
+    /// Twice the number of placeholders so far. The lowest bit of a placeholder says whether it is a directory.
     placeholders: AtomicU64,
     /// The inode whose attributes the process is setting.
     changed: Mutex<Option<Ino>>,
@@ -25,23 +40,25 @@ pub struct ReplayState {
 }
 
 impl ReplayState {
-    /// Take the id back before the process is reaped: then another one may get it.
+    /// Set the id of the replay process. Clear it before the process is reaped, because another process may then get
+    /// it.
     pub fn set_process(&self, pid: Option<u32>) {
         self.pid.store(pid.unwrap_or(0), SeqCst);
     }
 
-    /// The id is 0 for all processes that the mount cannot see.
+    /// Whether this thread is the replay process. The id 0 never is: it stands for all that the mount cannot see.
     pub fn is_replay(&self, tid: u32) -> bool {
-        tid != 0 && tid == self.pid.load(SeqCst)
+        tid != UNKNOWN_THREAD && tid == self.pid.load(SeqCst)
     }
 
-    pub fn show(&self, names: Vec<(Location, Option<Ino>)>) {
+    pub fn show(&self, names: Vec<ShownName>) {
         *self.names.lock() = names;
     }
 
-    /// `None`: the name is shown as it is.
+    /// What the replay process sees at this name. `None`: the present. `Some(None)`: the name does not exist.
     pub fn shown(&self, parent: Ino, name: &Name) -> Option<Option<Ino>> {
-        self.names.lock().iter().find(|(at, _)| at.parent == parent && at.name == *name).map(|(_, shown)| *shown)
+        let names = self.names.lock();
+        names.iter().find(|shown| shown.at.parent == parent && shown.at.name == *name).map(|shown| shown.ino)
     }
 
     pub fn note_changed(&self, ino: Ino) {
@@ -56,11 +73,11 @@ impl ReplayState {
         self.replayed.send_replace(through);
     }
 
-    /// Wait until the events of this entry are raised.
+    /// Wait until the events of this entry are raised, for [`CATCH_UP_TIME`] at most.
     pub async fn replayed(&self, index: LogIndex) {
         let mut replayed = self.replayed.subscribe();
-        let _ =
-            tokio::time::timeout(CATCH_UP_TIME, replayed.wait_for(|last| last.is_none_or(|last| last >= index))).await;
+        let caught_up = replayed.wait_for(|last| last.is_none_or(|last| last >= index));
+        let _ = tokio::time::timeout(CATCH_UP_TIME, caught_up).await;
     }
 
     /// A new inode that exists only in the kernel.

@@ -30,23 +30,30 @@ const CAP_SYS_ADMIN: u64 = 1 << 21;
 /// groups and capabilities are unknown is admitted: the kernel knows them, and has admitted it.
 pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, list: Option<&[u8]>, wanted: u32) -> bool {
     // Reading the groups takes as long as the rest of a request, and mostly they do not matter.
-    if list.is_none() && [false, true].iter().all(|is_in| file.grants(None, credentials.uid, |_| *is_in, wanted)) {
+    let grants_if = |is_in_group: bool| file.grants(None, credentials.uid, |_| is_in_group, wanted);
+    if list.is_none() && grants_if(false) && grants_if(true) {
         return true;
     }
+
     let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return true };
+    let is_in_group = |gid| gid == credentials.gid || thread.groups.contains(&gid);
+    if file.grants(list, credentials.uid, is_in_group, wanted) {
+        return true;
+    }
+
     let only_reads = wanted == READ || (wanted & WRITE == 0 && file.kind == FileKind::Directory);
-    let capabilities = CAP_DAC_OVERRIDE | if only_reads { CAP_DAC_READ_SEARCH } else { 0 };
-    file.grants(list, credentials.uid, |gid| gid == credentials.gid || thread.groups.contains(&gid), wanted)
-        || thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
+    let capabilities = if only_reads { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE };
+    thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
 /// Whether the setgid bit of this file stays when the caller changes it: `in_group_or_capable` in the kernel.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
-    credentials.gid == file.gid
-        || ThreadRights::read(tid).is_some_and(|thread| {
-            thread.groups.contains(&file.gid)
-                || thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
-        })
+    if credentials.gid == file.gid {
+        return true;
+    }
+    let Some(thread) = ThreadRights::read(tid) else { return false };
+    thread.groups.contains(&file.gid)
+        || thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
 /// Whether a capability lets the caller do what only the owner of this file may: `inode_owner_or_capable` in the
@@ -88,6 +95,7 @@ pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     }
 }
 
+/// [`ThreadRights::has`] for a caller. An unknown thread has no capability.
 fn has(tid: u32, capability: u64, credentials: Credentials, reaches: impl FnOnce(&UserNamespace) -> bool) -> bool {
     ThreadRights::read(tid)
         .is_some_and(|thread| thread.has(capability, credentials, || UserNamespace::of(tid), reaches))
@@ -108,7 +116,7 @@ impl ThreadRights {
         ThreadRights::parse(&status(tid)?)
     }
 
-    /// `None` also if the request does not carry the thread's own credentials.
+    /// As [`ThreadRights::read`], but `None` also if the request does not carry the thread's own credentials.
     fn with_credentials(tid: u32, credentials: Credentials) -> Option<ThreadRights> {
         ThreadRights::read(tid).filter(|thread| !thread.uses_other_credentials(credentials))
     }
@@ -127,7 +135,8 @@ impl ThreadRights {
         self.uid != credentials.uid
     }
 
-    /// The namespace is read only if it matters, because most callers have no capability.
+    /// Whether the caller has one of the bits in `capability`, in a user namespace that `reaches` the file in question.
+    /// The `namespace` is read only if it matters, because most callers have no capability.
     fn has(
         &self,
         capability: u64,
@@ -139,9 +148,10 @@ impl ThreadRights {
         if !is_other && self.capabilities & capability == 0 {
             return false;
         }
-        namespace().is_some_and(|namespace| {
-            reaches(&namespace) && (!is_other || namespace.uids.inside(credentials.uid) == Some(0))
-        })
+        let Some(namespace) = namespace() else { return false };
+        // Of other users, only the root of the namespace is assumed to have the capability.
+        let is_capable = !is_other || namespace.uids.inside(credentials.uid) == Some(0);
+        reaches(&namespace) && is_capable
     }
 }
 
@@ -194,8 +204,8 @@ impl IdMap {
     /// The id inside of the user or group that has this id outside.
     fn inside(&self, id: u32) -> Option<u32> {
         self.0.iter().find_map(|[inside, outside, count]| {
-            let location = id.checked_sub(*outside).filter(|location| location < count)?;
-            inside.checked_add(location)
+            let offset = id.checked_sub(*outside).filter(|offset| offset < count)?;
+            inside.checked_add(offset)
         })
     }
 }

@@ -1,7 +1,9 @@
 //! Whether a thread has left a short section of the kernel in which it cannot sleep.
 //!
-//! The kernel does not report that. But the thread has left the section if it has slept since, or if a tick of the clock
-//! has found it in user mode. Run time is no proof: it also grows while the host has paused a virtual processor.
+//! The mount sometimes has to wait for that. For example, it has sent a thread a reply, and must know that the thread
+//! has processed it. The kernel does not report that. But the thread has left the section if it has slept since, or if
+//! a tick of the clock has found it in user mode. Run time is no proof: it also grows while the host has paused a
+//! virtual processor.
 
 use keelfs_base::proc;
 use keelfs_proxy::since_boot;
@@ -10,16 +12,17 @@ use std::time::Duration;
 
 /// Such a section takes microseconds. This is also the least that a limit of processor time grants in each period.
 const SECTION_TIME: Duration = Duration::from_millis(1);
-/// While a thread runs, the kernel counts its time only in ticks of up to 4 ms.
+/// The run time that covers a section if the thread was running already: the kernel counts it in ticks of up to 4 ms.
 const RUN_TIME: Duration = SECTION_TIME.saturating_add(Duration::from_millis(4));
 /// From linux/posix-timers_types.h: the clock of the time in user mode.
 const CPUCLOCK_VIRT: libc::clockid_t = 1;
 
-/// A thread that runs, or waits for a processor.
+/// The counters of a thread at a moment when it was running, or waiting for a processor.
 pub struct Awake {
     tid: u32,
+    /// How often the thread has slept.
     sleeps: u64,
-    /// `None`: the process has other threads, and the kernel shows only the sum of their times.
+    /// Its time in user mode. `None`: the process has other threads, and the kernel shows only the sum of their times.
     user_time: Option<Duration>,
 }
 
@@ -39,13 +42,16 @@ impl Awake {
     /// Whether the thread may still be in the section in which it was when this value was read.
     pub fn may_be_stalled(&self) -> bool {
         let Some(now) = Awake::of(self.tid) else { return false };
-        let has_returned = self.user_time.zip(now.user_time).is_some_and(|(before, after)| after > before);
-        now.sleeps == self.sleeps && !has_returned
+        let has_slept = now.sleeps != self.sleeps;
+        let was_in_user_mode = self.user_time.zip(now.user_time).is_some_and(|(before, after)| after > before);
+        !has_slept && !was_in_user_mode
     }
 }
 
-/// The ticks that have found a process in user mode. The figure in `/proc` does not fit: it is a share of the run time.
+/// The time of the ticks that have found a process in user mode. The figure in `/proc` does not fit: it is a share of
+/// the run time.
 fn user_time(pid: u32) -> Option<Duration> {
+    // The id of a process's clock, as `make_process_cpuclock` in the kernel builds it.
     let clock = (!(pid as libc::clockid_t) << 3) | CPUCLOCK_VIRT;
     let mut time = libc::timespec::default();
     // SAFETY: the pointer is valid during the call.
@@ -69,19 +75,24 @@ impl Progress {
     pub fn of(tid: u32) -> Option<Progress> {
         let counts: Schedstat = proc::parse(tid, "schedstat")?;
         let run_time = Duration::from_nanos(counts.sum_exec_runtime);
-        (!run_time.is_zero()).then(|| Progress { tid, read_at: since_boot(), run_time, turns: counts.pcount })
+        if run_time.is_zero() {
+            return None;
+        }
+        Some(Progress { tid, read_at: since_boot(), run_time, turns: counts.pcount })
     }
 
-    /// This value was read while the thread waited for a reply, which has been sent since. Returns whether the thread has
-    /// processed that reply. A thread that only computes may never prove that, so its run time counts after `patience`.
+    /// Whether the thread has processed the reply for which it waited when this value was read. That reply must have
+    /// been sent since. A thread that only computes may never prove its progress, so its run time counts after
+    /// `patience`.
     pub fn has_processed_reply(self, patience: Duration) -> bool {
         let is_overdue = since_boot() >= self.read_at + patience;
         let has_run = || Progress::of(self.tid).is_some_and(|now| now.has_run_since(self));
         Awake::of(self.tid).is_none() || (is_overdue && has_run())
     }
 
+    /// Whether the thread has run for a whole section since `waiting` was read.
     fn has_run_since(self, waiting: Progress) -> bool {
-        // The time of a thread that waits is exact. But without a new turn, the thread may not have begun to wait yet.
+        // The run time of a thread that waits is exact. But without a new turn, it may not have begun to wait by then.
         let needed = if self.turns > waiting.turns { SECTION_TIME } else { RUN_TIME };
         self.run_time >= waiting.run_time + needed
     }

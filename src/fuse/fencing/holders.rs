@@ -1,4 +1,4 @@
-//! The processes that rely on the locks of this mount.
+//! The processes that rely on the locks of this mount. If a lock is lost with its session, their changes must fail.
 //!
 //! A holder is recorded from the grant until the cluster has confirmed the release. Only then is it known whether the
 //! lock was released or lost.
@@ -19,6 +19,7 @@ pub struct LocalHolder {
     pub locker: u32,
     /// For `flock`, the process that has opened the file: a shell opens it, and leaves the locking to flock(1).
     pub opener: Option<u32>,
+    /// When the lock was granted.
     pub since: Ticks,
 }
 
@@ -27,17 +28,19 @@ impl LocalHolder {
         self.opener.into_iter().chain([self.locker])
     }
 
+    /// Whether this process is one of the holder's, or stems from a child that they have started under the lock.
     pub fn includes(&self, process: &Lineage) -> bool {
         self.pids().any(|pid| process.may_stem_from(pid, self.since))
     }
 
-    /// Those of its processes that still run. If there are none, heirs have the descriptor, as after a daemon has
-    /// forked. Blocks as [`Process::read`] does.
+    /// The holder's processes that still run. If there are none, other processes have inherited the descriptor, as
+    /// after a daemon has forked. Blocks as [`Process::read`] does.
     pub fn running(&self) -> impl Iterator<Item = Process> {
         self.pids().filter_map(|pid| Process::still_running(pid, self.since))
     }
 }
 
+/// The holders by session and inode.
 #[derive(Default)]
 pub struct Holders(Mutex<BTreeMap<SessionId, HashMap<Ino, Vec<LocalHolder>>>>);
 
@@ -46,7 +49,7 @@ impl Holders {
         self.0.lock().is_empty()
     }
 
-    /// Of several locks of one requester, the first counts.
+    /// Record a holder. If its requester already has a lock on the file, the earlier record stays.
     pub fn add(&self, holder: LocalHolder) {
         let mut sessions = self.0.lock();
         let of_file = sessions.entry(holder.requester.session).or_default().entry(holder.ino).or_default();
@@ -62,7 +65,9 @@ impl Holders {
 
     /// The processes that have asked for the locks on this file, in any session.
     pub fn lockers(&self, ino: Ino) -> Vec<u32> {
-        self.0.lock().values().filter_map(|files| files.get(&ino)).flatten().map(|holder| holder.locker).collect()
+        let sessions = self.0.lock();
+        let holders = sessions.values().filter_map(|files| files.get(&ino)).flatten();
+        holders.map(|holder| holder.locker).collect()
     }
 
     /// Whether the process holds a lock on this file in this session.
@@ -72,12 +77,15 @@ impl Holders {
         of_file.into_iter().flatten().any(|holder| holder.includes(process))
     }
 
-    /// Remove holders of this file. `before_removal` runs while no other thread can find the holder missing.
+    /// Remove each holder of this file that `is_done`. `before_removal` runs under the mutex, so it has ended before
+    /// any other thread can find the holder missing.
     pub fn remove(&self, ino: Ino, is_done: impl Fn(&LocalHolder) -> bool, before_removal: impl Fn(LocalHolder)) {
         let mut sessions = self.0.lock();
         for files in sessions.values_mut() {
             let Some(of_file) = files.get_mut(&ino) else { continue };
-            of_file.extract_if(.., |holder| is_done(holder)).for_each(&before_removal);
+            for holder in of_file.extract_if(.., |holder| is_done(holder)) {
+                before_removal(holder);
+            }
             if of_file.is_empty() {
                 files.remove(&ino);
             }

@@ -1,4 +1,8 @@
-//! The losses of a mount and the writers of its queue, as the mount stores them in its [marker](super::queue_marker).
+//! The record of a mount's *losses*: the moments at which changes in its queue of write-behind were lost.
+//!
+//! The record also lists the *writers*: the programs that have changes in the queue now. The mount stores it in its
+//! [queue marker](super::queue_marker). If the mount is killed, the next mount reads the record, and counts the kill as
+//! one more loss for those writers. [`losses`](super::losses) has the rules for programs after a loss.
 
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
@@ -11,7 +15,7 @@ const LOSSES_MAX: usize = 16;
 /// Beyond so many SIDs with changes, all programs count as having some.
 const WRITERS_MAX: usize = 256;
 
-/// The next mount may be of another release.
+/// The content of a queue marker, as JSON. The format must stay readable: the next mount may be of another release.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LossRecord {
     /// Oldest first.
@@ -20,9 +24,11 @@ pub struct LossRecord {
     pub writers: Writers,
 }
 
+/// One loss of queued changes.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Loss {
     pub at: Ticks,
+    /// The programs that had changes in the queue.
     pub writers: Writers,
     /// The inodes with lost changes. `None`: any.
     #[serde(skip)]
@@ -37,8 +43,10 @@ pub struct Loss {
 pub struct Writers {
     #[serde(rename = "sessions")]
     pub sids: BTreeSet<u32>,
+    /// The hashes of the programs' cgroups.
     #[serde(default)]
     cgroups: BTreeSet<u64>,
+    /// Any program may belong to the set, because a writer could not be identified, or there were too many.
     includes_all: bool,
 }
 
@@ -75,20 +83,27 @@ impl Loss {
         Loss { at, writers, inodes, have_writers_ended: false }
     }
 
+    /// Whether this program may have lost changes of its own.
     pub fn may_have_hit(&self, program: &Program) -> bool {
         program.may_have_run(self.at, |sid| self.writers.includes(sid))
     }
 
+    /// Whether this inode is known to have lost changes.
     pub fn has_changed(&self, ino: Ino) -> bool {
         self.inodes.as_ref().is_some_and(|inodes| inodes.contains(&ino))
     }
 
-    /// Whether a program that has lost nothing itself may sync this inode on behalf of a writer.
+    /// Whether this loss fails a sync of the inode by a program that has lost nothing itself. Such a program may sync
+    /// on behalf of a writer.
     pub fn fails_sync(&self, program: &Program, ino: Ino, is_directory: bool) -> bool {
+        if !program.may_have_run(self.at, |_| true) {
+            return false;
+        }
+        // A service in another cgroup than all writers has nothing to do with them.
         let Writers { cgroups, includes_all, .. } = &self.writers;
-        let is_apart = program.is_service && !includes_all && !cgroups.contains(&program.cgroup);
-        let may_mean_all = !is_apart && (is_directory || self.inodes.is_none());
-        program.may_have_run(self.at, |_| true) && (may_mean_all || self.has_changed(ino))
+        let is_unrelated = program.is_service && !includes_all && !cgroups.contains(&program.cgroup);
+        let may_cover_lost_changes = is_directory || self.inodes.is_none();
+        (!is_unrelated && may_cover_lost_changes) || self.has_changed(ino)
     }
 }
 
@@ -107,22 +122,25 @@ impl LossRecord {
 
     /// Take over the losses in the marker of an earlier mount. Returns who has changes in its queue.
     pub fn inherit(&mut self, marker: &str) -> Writers {
-        let damaged =
-            |_| LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
-        let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or_else(damaged);
+        // If the marker is damaged, any program may have had changes.
+        let damaged = LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
+        let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or(damaged);
         losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
-        losses.into_iter().for_each(|loss| self.add(loss));
+        for loss in losses {
+            self.add(loss);
+        }
         writers
     }
 
-    /// An earlier mount has ended, while these had changes in its queue.
+    /// Record the loss of an earlier mount that has ended while these writers had changes in its queue.
     pub fn add_kill(&mut self, writers: Writers) {
         if !writers.is_empty() {
             tracing::error!(
                 "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
                  made them, and repeat their work"
             );
-            // Programs that have started since may already wait for this mount.
+            // The loss counts from the start of this process. Programs that have started since then have lost nothing,
+            // and may already wait for this mount.
             let at = Process::read(std::process::id()).map_or_else(Ticks::now, |own| own.started);
             self.add(Loss::new(at, writers, None));
         }

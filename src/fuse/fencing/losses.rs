@@ -1,7 +1,11 @@
 //! Which programs may have lost changes that this mount had queued.
 //!
-//! A rule by descriptors is not enough: in `cp a b && keelfs sync DIR && rm a`, `sync` begins after the loss, and opens nothing
-//! that has changed. So the rules are about [programs](crate::callers::program), which include the shell:
+//! With write-behind, a change returns before the cluster has it. If the mount's session then ends, the change is lost,
+//! and its program must get errors instead of building on it.
+//!
+//! It is not enough to fail the open descriptors. In `cp a b && keelfs sync DIR && rm a`, `sync` may begin after the
+//! loss, and opens nothing that has changed. So the rules are about [programs](crate::callers::program), which include
+//! the shell. Below, "older" means that the program or handle existed at the time of the loss:
 //!
 //! | the caller | fails with `EIO` |
 //! |---|---|
@@ -32,23 +36,35 @@ use std::time::{Duration, Instant};
 
 /// After this time, the program of a thread is read again. Reading it takes longer than a queued change.
 const FRESH_TIME: Duration = Duration::from_secs(1);
-/// How long it stays known for a change that waits to be queued.
+/// How long the program of a thread is remembered, for a change that waits to be queued.
 const KEPT_TIME: Duration = Duration::from_secs(30);
 /// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
 pub const IDENTIFY_TIME: Duration = Duration::from_secs(10);
 /// How often a sync looks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
-/// A SID, and the thread unless its program is the same for all threads with that SID.
-type CallerKey = (u32, Option<u32>);
+/// The callers that belong to one remembered program.
+#[derive(PartialEq, Eq, Hash)]
+struct CallerKey {
+    sid: u32,
+    /// `None`: the program is the same for all threads with that SID.
+    thread: Option<u32>,
+}
 
+#[derive(Clone)]
+struct KnownProgram {
+    program: Arc<Program>,
+    read_at: Instant,
+}
+
+/// Records who has queued changes and who has lost some, and decides whose changes and syncs fail.
 pub struct Losses {
     record: Mutex<LossRecord>,
     marker: QueueMarker,
     /// The earlier mounts at this path that may still run, after a lazy unmount.
     earlier: Mutex<Vec<ForeignMarker>>,
-    /// With the time when each was read.
-    programs: Mutex<Expiring<CallerKey, (Arc<Program>, Instant)>>,
+    /// The programs of recent callers.
+    programs: Mutex<Expiring<CallerKey, KnownProgram>>,
     queued: Mutex<QueuedWriters>,
     inodes: Arc<KernelInodes>,
     refused: Arc<RefusedProcesses>,
@@ -60,12 +76,19 @@ pub struct Losses {
 struct QueuedWriters {
     /// How many changes were ever queued.
     changes: usize,
-    /// By the caller's SID, with the number of its last change. `None`: the caller cannot be identified.
-    writers: HashMap<Option<u32>, (Arc<Program>, usize)>,
+    /// By the caller's SID. `None`: the caller cannot be identified.
+    writers: HashMap<Option<u32>, QueuedWriter>,
+}
+
+struct QueuedWriter {
+    program: Arc<Program>,
+    /// The value of [`QueuedWriters::changes`] after the program's latest change.
+    last_change: usize,
 }
 
 impl Losses {
-    /// For the mount of these nodes at this path, with the losses of earlier mounts there. `None`: no loss is possible.
+    /// The losses of a mount of these nodes at this path, including those of earlier mounts there. `None`: no loss is
+    /// possible, because the mount does not write behind, and no earlier mount has left a marker.
     pub fn new(
         nodes: &Client,
         path: &Path,
@@ -129,14 +152,15 @@ impl Losses {
         self.refuses(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
     }
 
-    /// Whether this thread is a worker of the kernel that must not use a handle which was opened at that time.
+    /// Whether this thread is a worker of the kernel, and its handle was `opened` before changes of the inode were
+    /// lost.
     pub async fn fails_worker(&self, thread: u32, ino: Ino, opened: impl Fn() -> Option<Ticks>) -> bool {
         let is_older = |loss: &Loss| loss.has_changed(ino) && opened().is_some_and(|opened| opened <= loss.at);
         let has_older_handle = self.record.lock().losses.iter().any(is_older);
         has_older_handle && self.program_of(thread).await.is_kernel_worker()
     }
 
-    /// Whether any loss `concerns` the program of this thread.
+    /// Whether any loss `concerns` the program of this thread. If so, the refusal is recorded and logged.
     async fn refuses(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
         let program = self.program_of(thread).await;
         self.follow_earlier();
@@ -165,42 +189,53 @@ impl Losses {
         for loss in losses {
             let writers = running_writers(&loss);
             if writers.is_empty() {
-                let mut record = self.record.lock();
-                let same =
-                    record.losses.iter_mut().filter(|known| known.at == loss.at && known.writers == loss.writers);
-                same.for_each(|known| known.have_writers_ended = true);
+                self.note_writers_ended(&loss);
             }
             hit.extend(writers);
         }
         hit
     }
 
-    fn known_program(&self, thread: u32) -> Option<(Arc<Program>, Instant)> {
-        let (sid, programs) = (proc::sid_of(thread), self.programs.lock());
-        let known = [programs.get(&(sid, None)), programs.get(&(sid, Some(thread)))];
-        known.into_iter().flatten().max_by_key(|(_, read)| *read).cloned()
+    fn note_writers_ended(&self, loss: &Loss) {
+        for known in &mut self.record.lock().losses {
+            if known.at == loss.at && known.writers == loss.writers {
+                known.have_writers_ended = true;
+            }
+        }
     }
 
+    /// The program of this thread, as it was last read.
+    fn known_program(&self, thread: u32) -> Option<KnownProgram> {
+        let sid = proc::sid_of(thread);
+        let programs = self.programs.lock();
+        let of_sid = programs.get(&CallerKey { sid, thread: None });
+        let of_thread = programs.get(&CallerKey { sid, thread: Some(thread) });
+        [of_sid, of_thread].into_iter().flatten().max_by_key(|known| known.read_at).cloned()
+    }
+
+    /// The program of this thread. If `/proc` takes too long, the caller counts as unidentified.
     async fn program_of(&self, thread: u32) -> Arc<Program> {
-        if let Some((program, read)) = self.known_program(thread)
-            && read.elapsed() < FRESH_TIME
+        if let Some(known) = self.known_program(thread)
+            && known.read_at.elapsed() < FRESH_TIME
         {
-            return program;
+            return known.program;
         }
+
         let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
         let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
         let key = match program.sid_with_leader() {
-            Some(sid) => (sid, None),
-            None => (proc::sid_of(thread), Some(thread)),
+            Some(sid) => CallerKey { sid, thread: None },
+            None => CallerKey { sid: proc::sid_of(thread), thread: Some(thread) },
         };
-        let (program, now) = (Arc::new(program), Instant::now());
-        self.programs.lock().insert(key, (program.clone(), now), now + KEPT_TIME);
+        let program = Arc::new(program);
+        let now = Instant::now();
+        self.programs.lock().insert(key, KnownProgram { program: program.clone(), read_at: now }, now + KEPT_TIME);
         program
     }
 
     fn store_writers(&self, queued: &QueuedWriters) {
         let mut record = self.record.lock();
-        record.writers = Writers::of(queued.writers.values().map(|(program, _)| &**program));
+        record.writers = Writers::of(queued.writers.values().map(|writer| &*writer.program));
         self.marker.write(&*record);
     }
 }
@@ -213,7 +248,9 @@ fn running_writers(loss: &Loss) -> Vec<Process> {
     let mut writers = Vec::new();
     for member in members.filter(|member| !member.is_zombie) {
         let program = Program::of_thread(member.pid);
-        if let Some(first) = program.first_process().filter(|_| loss.may_have_hit(&program)) {
+        if let Some(first) = program.first_process()
+            && loss.may_have_hit(&program)
+        {
             writers.push(if first.is_zombie { member } else { first.clone() });
         }
     }
@@ -222,14 +259,15 @@ fn running_writers(loss: &Loss) -> Vec<Process> {
 
 impl Programs for Losses {
     fn note_queued(&self, thread: u32) {
-        let program = self.known_program(thread).map(|(program, _)| program).unwrap_or_default();
+        let program = self.known_program(thread).map(|known| known.program).unwrap_or_default();
+        let sid = program.sids().next();
         let mut queued = self.queued.lock();
         queued.changes += 1;
-        let (sid, number) = (program.sids().next(), queued.changes);
-        if let Some((_, last)) = queued.writers.get_mut(&sid) {
-            *last = number;
+        let last_change = queued.changes;
+        if let Some(writer) = queued.writers.get_mut(&sid) {
+            writer.last_change = last_change;
         } else {
-            queued.writers.insert(sid, (program, number));
+            queued.writers.insert(sid, QueuedWriter { program, last_change });
             self.store_writers(&queued);
         }
     }
@@ -240,9 +278,10 @@ impl Programs for Losses {
 
     fn note_durable_except(&self, latest: usize) {
         let mut queued = self.queued.lock();
-        let (before, durable) = (queued.writers.len(), queued.changes.saturating_sub(latest));
-        queued.writers.retain(|_, (_, last)| *last > durable);
-        if queued.writers.len() < before {
+        let writers_before = queued.writers.len();
+        let last_durable = queued.changes.saturating_sub(latest);
+        queued.writers.retain(|_, writer| writer.last_change > last_durable);
+        if queued.writers.len() < writers_before {
             self.store_writers(&queued);
         }
     }

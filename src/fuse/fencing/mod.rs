@@ -1,5 +1,10 @@
 //! Who has lost a lock or queued changes, and must therefore change nothing.
 //!
+//! Locks and the queue of write-behind end with the mount's session, but the programs keep running. For example, a
+//! partition ends the session, and a program on another machine takes the lock. The former holder here does not know
+//! that, and would overwrite the new holder's work once the network is back. So the mount *fences* it: its changes
+//! fail.
+//!
 //! This module keeps the records. [`operations::fencing`](crate::operations::fencing) applies them to requests.
 //!
 //! | module | records |
@@ -32,7 +37,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The mutex of `holders` is taken before those of `locks` and `open_files`.
+/// The records of one mount. The mutex of `holders` is taken before those of `locks` and `open_files`.
 pub struct Fencing {
     proxy: Proxy,
     locks: Arc<LockTable>,
@@ -103,7 +108,8 @@ impl Fencing {
         self.holders.lockers(ino)
     }
 
-    /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
+    /// Whether this process has inherited the holder's lock: the lock has outlived those who took it, and the process
+    /// has the file open without a newer lock. Only the `refresher` can list a process's descriptors of a file.
     pub fn has_inherited_lock(
         &self,
         lineage: &Lineage,
@@ -111,11 +117,14 @@ impl Fencing {
         live: SessionId,
         refresher: Option<&Refresher>,
     ) -> bool {
-        let (Some(refresher), Some(process)) = (refresher, lineage.process()) else { return false };
-        self.locks.holds(holder.ino, holder.requester)
-            && holder.running().next().is_none()
-            && !self.holders.includes(live, holder.ino, lineage)
-            && refresher.find(process.pid, holder.ino).is_some()
+        let Some(refresher) = refresher else { return false };
+        let Some(process) = lineage.process() else { return false };
+        let has_outlived_holder = self.locks.holds(holder.ino, holder.requester) && holder.running().next().is_none();
+        if !has_outlived_holder {
+            return false;
+        }
+        let has_newer_lock = self.holders.includes(live, holder.ino, lineage);
+        !has_newer_lock && refresher.find(process.pid, holder.ino).is_some()
     }
 
     /// This thread gets an error because of a loss.
@@ -125,13 +134,24 @@ impl Fencing {
         }
     }
 
-    /// The running processes that have lost a lock or changes, by their ids. Blocks as [`Process::read`] does.
+    /// The running processes that have lost a lock or changes, in the order of their ids. Blocks as [`Process::read`]
+    /// does.
     pub fn hit_processes(&self) -> Vec<(Process, Harm)> {
-        let holders = self.holders_of_lost_locks().into_iter().map(|process| (process, Harm::LostLock));
-        let writers = self.losses.iter().flat_map(|losses| losses.hit_processes());
-        let all = self.refused.processes().into_iter().chain(holders);
-        let all = all.chain(writers.map(|process| (process, Harm::LostChanges)));
-        let by_id: BTreeMap<u32, _> = all.map(|(process, harm)| (process.pid, (process, harm))).collect();
+        let holders = self.holders_of_lost_locks();
+        let refused = self.refused.processes();
+        let writers = self.losses.as_ref().map(|losses| losses.hit_processes()).unwrap_or_default();
+
+        // If a process is found twice, the later harm replaces the earlier one.
+        let mut by_id = BTreeMap::new();
+        for (process, harm) in refused {
+            by_id.insert(process.pid, (process, harm));
+        }
+        for process in holders {
+            by_id.insert(process.pid, (process, Harm::LostLock));
+        }
+        for process in writers {
+            by_id.insert(process.pid, (process, Harm::LostChanges));
+        }
         by_id.into_values().collect()
     }
 
@@ -141,7 +161,7 @@ impl Fencing {
             mappers.iter().filter_map(|mapper| Process::still_running(mapper.pid, mapper.started)).collect();
         let mut lost = self.holders.lost(self.proxy.live_session());
         lost.retain(|holder| self.locks.holds(holder.ino, holder.requester));
-        // Heirs of a descriptor are known only once they are refused.
+        // Processes that have only inherited a descriptor are known only once they are refused.
         found.extend(lost.iter().flat_map(LocalHolder::running));
         found
     }

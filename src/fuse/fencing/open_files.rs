@@ -1,8 +1,9 @@
 //! Who has opened each open file, and who may have stored in its pages.
 //!
-//! The kernel reports no `mmap`, and a page that it writes back names no process. But a store needs a handle for reading
-//! and writing, and a page that was read. So the *mappers* of such a handle are its opener and the threads that read
-//! pages through it. They are identified at the first page, because they may have ended before the write-back.
+//! A process that has lost a lock must change nothing, not even through a memory mapping. But the kernel reports no
+//! `mmap`, and a page that it writes back names no process. A store needs a handle for reading and writing, though, and
+//! a page that was read. So the *mappers* of such a handle are its opener and the threads that read pages through it.
+//! They are identified at the first page, because they may have ended before the write-back.
 
 use super::holders::LocalHolder;
 use crate::callers::lineage::Lineage;
@@ -16,17 +17,18 @@ use std::ops::RangeInclusive;
 /// Further threads that use one handle are not recorded.
 const MAPPERS_MAX: usize = 64;
 
-/// By inode and handle.
+/// The open files of the mount, by inode and handle.
 #[derive(Default)]
 pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
 
 struct OpenFile {
-    /// The process, because the thread may end before the file is closed. `None`: it cannot be identified. Without
-    /// write access it is the thread, which costs less.
+    /// The process that has opened the file; not the thread, which may end before the file is closed. `None`: it cannot
+    /// be identified. For a read-only handle this is the thread after all, which saves reading `/proc`.
     opener: Option<u32>,
     opened: Opening,
+    /// The file is open for reading and writing, as a writable shared mapping needs.
     allows_stores: bool,
-    /// By thread.
+    /// The mappers, by the id of their thread.
     mappers: HashMap<u32, Lineage>,
     /// A mapper has lost a lock. This outlasts the unlock, as the dirty pages do.
     has_fenced_pages: bool,
@@ -38,12 +40,13 @@ struct OpenFile {
 /// When a file was opened.
 #[derive(Clone, Copy)]
 pub struct Opening {
-    /// That of the mount.
+    /// The mount's session at that time.
     pub session: SessionId,
     pub at: Ticks,
 }
 
 impl OpenFile {
+    /// Whether this holder may have opened the file, no later than in the session of its lock.
     fn belongs_to(&self, holder: &LocalHolder) -> bool {
         let is_of_holder = self.opener.is_none_or(|opener| holder.pids().any(|pid| pid == opener));
         self.opened.session <= holder.requester.session && is_of_holder
@@ -74,12 +77,15 @@ impl OpenFiles {
     }
 
     pub fn note_failed_write_back(&self, ino: Ino) {
-        self.0.lock().range_mut(handles_of(ino)).for_each(|(_, file)| file.has_failed_write_back = true);
+        for (_, file) in self.0.lock().range_mut(handles_of(ino)) {
+            file.has_failed_write_back = true;
+        }
     }
 
-    /// Returns whether a write-back of the file has failed while this handle was open.
+    /// Remove a handle. Returns whether a write-back of the file has failed while the handle was open.
     pub fn released(&self, ino: Ino, handle: u64) -> bool {
-        self.0.lock().remove(&(ino, handle)).is_some_and(|file| file.has_failed_write_back)
+        let removed = self.0.lock().remove(&(ino, handle));
+        removed.is_some_and(|file| file.has_failed_write_back)
     }
 
     pub fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {
@@ -121,14 +127,14 @@ impl OpenFiles {
         }
     }
 
-    /// `lost`: the holders whose handles are not marked yet.
+    /// Whether this handle is fenced, or belongs to one of the `lost` holders, whose handles are not marked yet.
     pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };
         file.is_fenced || lost.iter().any(|holder| file.belongs_to(holder))
     }
 
-    /// Fence all that this holder of a lost lock has mapped.
+    /// Fence the pages of all files that this holder of a lost lock has mapped.
     pub fn fence_pages(&self, holder: &LocalHolder) {
         for ((_, handle), file) in self.0.lock().iter_mut() {
             let has_the_lock = *handle == holder.requester.handle;

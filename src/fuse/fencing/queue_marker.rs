@@ -1,8 +1,12 @@
-//! A small file in which a mount tells the next mount at its path what a kill would lose.
+//! The *queue marker*: a small file in which a mount tells the next mount at its path what a kill would lose.
 //!
-//! The file is usually in memory, so writing it takes a microsecond. Its name ends with the id of the boot, because the
-//! marker must end with the programs, also where `/run` is on a disk. A mount locks its marker: after a lazy unmount, it may
-//! still run beside its successor.
+//! With write-behind, a mount queues changes in its memory. If it is killed, they are lost, and it cannot tell anybody.
+//! So the marker always names the programs with queued changes, and the next mount makes their calls fail.
+//!
+//! A marker is `/run/keelfs-UID/HASH.CLUSTER.TIME@BOOT`, where `HASH` is that of the mount point. The file is usually
+//! in memory, so writing it takes a microsecond. Its name has the id of the boot, because the marker must end with the
+//! programs, also where `/run` is on a disk. A mount locks its marker to show that it still runs, as it may beside its
+//! successor after a lazy unmount.
 
 use keelfs_base::proc::boot_id;
 use rustix::process::geteuid;
@@ -14,15 +18,15 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Users other than root can write only to the second one.
+/// Where markers are kept, in the order of preference. Users other than root can write only to the second directory.
 const BASE_DIRECTORIES: [&str; 2] = ["/run", "/dev/shm"];
 /// Precedes the id of the boot in the name of a marker.
 const BOOT_MARK: char = '@';
 
-/// `None`: there is no base for markers.
+/// The marker of this mount: the locked file, and its path. `None`: it could not be created.
 pub struct QueueMarker(Option<(File, PathBuf)>);
 
-/// The marker of another process.
+/// The queue marker of another process.
 pub struct ForeignMarker(PathBuf);
 
 impl QueueMarker {
@@ -40,7 +44,7 @@ impl QueueMarker {
         QueueMarker(created)
     }
 
-    /// Only the first line counts, so one call replaces the marker.
+    /// Replace the content. Only the first line counts, so one write is enough, without a truncation.
     pub fn write(&self, marker: &impl Serialize) {
         let Some((file, path)) = &self.0 else { return };
         let mut line = serde_json::to_vec(marker).unwrap_or_default();
@@ -66,7 +70,9 @@ impl ForeignMarker {
         let markers = entries.filter(|entry| entry.file_name().as_bytes().starts_with(prefix.as_bytes()));
         let (current, outdated): (Vec<_>, Vec<_>) =
             markers.map(|entry| ForeignMarker(entry.path())).partition(ForeignMarker::is_of_this_boot);
-        outdated.iter().for_each(ForeignMarker::remove);
+        for marker in outdated {
+            marker.remove();
+        }
         current
     }
 
@@ -74,7 +80,8 @@ impl ForeignMarker {
         if let Some((_, boot)) = self.0.to_string_lossy().rsplit_once(BOOT_MARK) {
             return boot == boot_id();
         }
-        // Earlier releases name no boot. The time of the file depends on the clock, so a running mount counts more.
+        // Earlier releases name no boot, so the age of the file must tell. That depends on the clock, so the marker of
+        // a running mount counts whatever its age.
         let age = self.0.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.elapsed().ok());
         self.is_locked() || age.is_none_or(|age| age <= keelfs_proxy::since_boot())
     }
@@ -101,6 +108,7 @@ impl ForeignMarker {
     }
 }
 
+/// How the names of all markers for this mount point begin.
 fn prefix(mount_point: &Path) -> String {
     format!("{:016x}.", xxh3_64(mount_point.as_os_str().as_bytes()))
 }
@@ -109,7 +117,7 @@ fn directory_in(base: &Path) -> PathBuf {
     base.join(format!("keelfs-{}", geteuid().as_raw()))
 }
 
-/// Anybody may have made that name in a shared base.
+/// Whether this is a real directory of this user. In `/dev/shm`, anybody may have created that name.
 fn is_own(directory: &Path) -> bool {
     directory.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
 }
@@ -123,7 +131,7 @@ fn create_in(base: &Path, name: &str) -> io::Result<(File, PathBuf)> {
     let path = directory.join(name);
     let file = File::create_new(&path)?;
     file.lock()?;
-    // This takes the first page, so a usual marker fits also when the base is full.
+    // This allocates the first page, so a usual marker fits even if the file system is full later.
     file.write_all_at(b"\n", 0)?;
     Ok((file, path))
 }

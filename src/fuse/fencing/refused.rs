@@ -1,4 +1,5 @@
-//! The processes that have lately got an error because of a loss.
+//! The processes that have lately got an error because they have lost a lock or queued changes. The mount reports them,
+//! so that somebody can restart them.
 
 use crate::callers::process::{Process, Ticks};
 use keelfs_base::limits::REPORTED_PROGRAMS_MAX;
@@ -10,19 +11,22 @@ use std::time::{Duration, Instant};
 /// A process that gets no further error for so long has recovered by itself.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
-/// By process id.
+/// The latest error of each process, by its id.
 #[derive(Default)]
 pub struct RefusedProcesses(Mutex<HashMap<u32, Refused>>);
 
 #[derive(Clone, Copy)]
 struct Refused {
     harm: Harm,
+    /// When the error happened. A process that has started later has only reused the id.
     at: Ticks,
+    /// When the process counts as recovered.
     until: Instant,
 }
 
 impl RefusedProcesses {
-    /// The oldest record makes space: a script may start thousands of commands that fail.
+    /// Record an error. If there are too many records, the oldest is removed: a script may start thousands of commands
+    /// that fail.
     pub fn note(&self, pid: u32, harm: Harm) {
         let mut all = self.0.lock();
         all.insert(pid, Refused { harm, at: Ticks::now(), until: Instant::now() + RECOVERY_TIME });
@@ -33,7 +37,7 @@ impl RefusedProcesses {
         }
     }
 
-    /// Those that still run. Blocks as [`Process::read`] does.
+    /// The processes that still run, and have not recovered. Blocks as [`Process::read`] does.
     pub fn processes(&self) -> Vec<(Process, Harm)> {
         self.0.lock().retain(|_, refused| refused.until > Instant::now());
         let all = self.0.lock().clone();

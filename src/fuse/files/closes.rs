@@ -1,7 +1,8 @@
 //! Tells the cluster which files were closed after a change, so that watchers know when a file is complete.
 //!
-//! Only a rename of the file waits for this. The first closes are reported at once, so that they keep their place
-//! among the other events. If there are many, ten entries a second report all of them.
+//! Each report is an entry in the log, and the close does not wait for it. Only a rename of the file does. The first
+//! closes are reported at once, so that they keep their order among the other events. If there are many, as during
+//! `cp -r`, they are collected, and ten entries a second report all of them.
 
 use bytes::Bytes;
 use keelfs_base::limits::CLOSED_FILES_MAX;
@@ -15,14 +16,18 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The average time between two entries, and by how much they may be ahead of that.
+/// The average time between two reports.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// How far the reports may run ahead of that rate. This permits a burst after a quiet time.
 const AHEAD_MAX: Duration = Duration::from_secs(3);
+/// How long a rename waits for the report of its file.
 const RENAME_DELAY_MAX: Duration = Duration::from_millis(500);
+/// The time limit of one report.
 const REPORT_TIME: Duration = Duration::from_secs(30);
 /// How long nothing is reported after the cluster has refused the command, because it has nodes of earlier releases.
 const UNSUPPORTED_TIME: Duration = Duration::from_secs(5);
 
+/// The handle of the task that reports closes.
 pub struct Closes {
     closed: UnboundedSender<Ino>,
     shared: Arc<ReportState>,
@@ -30,16 +35,18 @@ pub struct Closes {
 
 #[derive(Default)]
 struct ReportState {
-    /// Each of them has cost an entry, which bounds their number.
+    /// The closed files whose report has not ended. Each was changed by an entry of the log, which bounds their number.
     unreported: watch::Sender<Vec<Ino>>,
     /// A rename waits for a report.
     urgent: Notify,
+    /// The cluster has refused the last report as unsupported.
     is_unsupported: AtomicBool,
 }
 
 impl Closes {
     pub fn start(proxy: Proxy, runtime: &tokio::runtime::Handle) -> Closes {
-        let ((closed, received), shared) = (unbounded_channel(), Arc::<ReportState>::default());
+        let (closed, received) = unbounded_channel();
+        let shared = Arc::<ReportState>::default();
         runtime.spawn(report(proxy, received, shared.clone()));
         Closes { closed, shared }
     }
@@ -60,25 +67,38 @@ impl Closes {
     }
 }
 
+/// Report the closed files in batches, at a limited rate.
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
+    // When the reports so far would have been sent at the average rate.
     let mut due = Instant::now();
     while let Some(first) = closed.recv().await {
-        let pause = if shared.is_unsupported.swap(false, Relaxed) { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
+        let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
+        let pause = if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
         due = due.max(Instant::now()) + pause;
-        if due > Instant::now() + AHEAD_MAX && timeout_at(due - AHEAD_MAX, shared.urgent.notified()).await.is_ok() {
-            // More renames will follow.
-            due = Instant::now();
+
+        // If the reports are too far ahead, wait. A rename ends the wait.
+        if due > Instant::now() + AHEAD_MAX {
+            let is_urgent = timeout_at(due - AHEAD_MAX, shared.urgent.notified()).await.is_ok();
+            if is_urgent {
+                // Permit a new burst, because more renames will follow.
+                due = Instant::now();
+            }
         }
+
         let more = std::iter::from_fn(|| closed.try_recv().ok());
-        let inodes: Vec<Ino> = more.chain([first]).collect::<BTreeSet<Ino>>().into_iter().collect();
-        for inodes in inodes.chunks(CLOSED_FILES_MAX).map(<[Ino]>::to_vec) {
-            let (proxy, shared) = (proxy.clone(), shared.clone());
-            let (command, deadline) = (Command::Closed { inodes: inodes.clone() }, Instant::now() + REPORT_TIME);
-            tokio::spawn(async move {
-                let reported = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
-                shared.is_unsupported.store(reported == Err(Failure::Refused(Refusal::Unsupported)), Relaxed);
-                shared.unreported.send_modify(|all| all.retain(|ino| inodes.binary_search(ino).is_err()));
-            });
+        let distinct: BTreeSet<Ino> = more.chain([first]).collect();
+        let sorted = Vec::from_iter(distinct);
+        for batch in sorted.chunks(CLOSED_FILES_MAX) {
+            let deadline = Instant::now() + REPORT_TIME;
+            tokio::spawn(report_batch(proxy.clone(), batch.to_vec(), deadline, shared.clone()));
         }
     }
+}
+
+/// Send one report. `inodes` must be sorted.
+async fn report_batch(proxy: Proxy, inodes: Vec<Ino>, deadline: Instant, shared: Arc<ReportState>) {
+    let command = Command::Closed { inodes: inodes.clone() };
+    let reported = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
+    shared.is_unsupported.store(reported == Err(Failure::Refused(Refusal::Unsupported)), Relaxed);
+    shared.unreported.send_modify(|all| all.retain(|ino| inodes.binary_search(ino).is_err()));
 }

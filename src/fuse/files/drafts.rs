@@ -1,5 +1,8 @@
-//! Removes the draft of a `keelfs update --rename` that was killed between its link and its rename. The cluster would
-//! do so only at the end of this mount's session.
+//! Removes the file that a killed `keelfs update --rename` leaves behind.
+//!
+//! That command writes the new content to a file without a name, links it under a special name as a *draft*, and
+//! renames the draft over the target. If it is killed between the link and the rename, the cluster would remove the
+//! draft only at the end of this mount's session. So the mount removes a draft that is closed before its rename.
 
 use bytes::Bytes;
 use keelfs_fs::{COURTESY_NS, Command, Credentials, Ino, Location};
@@ -9,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
+/// The drafts that are open and not renamed yet, with their names.
 #[derive(Default)]
 pub struct Drafts(Mutex<BTreeMap<Ino, Location>>);
 
@@ -24,7 +28,7 @@ impl Drafts {
         self.0.lock().remove(&ino);
     }
 
-    /// No program has this file open any more.
+    /// No program has this file open any more. If it is still a draft, remove it in the background.
     pub fn note_close(&self, ino: Ino, proxy: &Proxy, runtime: &Handle) {
         let Some(Location { parent, name }) = self.0.lock().remove(&ino) else { return };
         let unlink = Command::Unlink { parent, name, expected: Some(ino) };

@@ -24,22 +24,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
 
+/// Counts the kernel's references to each inode.
 pub struct Handles {
     proxy: Proxy,
     /// Notified of the last close of an inode.
     overlay: Arc<Overlay>,
     /// Notified when the kernel has forgotten an inode.
     inodes: Arc<KernelInodes>,
+    /// The number of the next handle.
     next: AtomicU64,
     references: Mutex<HashMap<Ino, References>>,
     /// The kernel forgets unused inodes on request.
     forgets_on_request: AtomicBool,
     /// The kernel should not know more inodes than this, and no more names are recorded.
     known_max: usize,
-    /// Notified when it knows more.
+    /// Notified when the kernel knows more than `known_max` inodes.
     crowded: Notify,
     names: Mutex<ReturnedNames>,
-    /// By handle of an open directory.
+    /// The listing of each open directory, by its handle.
     cursors: Mutex<HashMap<u64, Cursor>>,
 }
 
@@ -74,21 +76,23 @@ struct References {
     /// The number of replies that returned the inode and that the kernel has not forgotten.
     lookups: u64,
     opens: u32,
-    /// Those of the opens by which the kernel runs the file as a program.
+    /// How many of the opens run the file as a program.
     runs: u32,
     /// Its last name was removed through this mount, or is about to be.
     is_removed_here: bool,
     /// It was created without a name and has not got one yet.
     is_nameless: bool,
-    /// It was changed through a handle, and no writable one was closed since.
+    /// It was changed through a handle, and no writable handle was closed since.
     is_written: bool,
     /// The proxy counts it as in use.
     is_counted: bool,
+    /// What the number stands for, if it is in `.snapshots`.
     alias: Option<Alias>,
     privilege_setter: Option<PrivilegeSetter>,
 }
 
-/// The caller that has just given an inode a mode or capabilities, perhaps in a [copy-up](crate::operations::privileges).
+/// The caller that has just given an inode a mode or capabilities, perhaps in a
+/// [copy-up](crate::operations::privileges).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrivilegeSetter {
     pub tid: u32,
@@ -138,10 +142,17 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.runs > 0)
     }
 
-    /// The kernel has opened (1) or released (-1) the file with these flags.
-    pub fn count_run(&self, ino: Ino, flags: i32, step: i32) {
+    /// The kernel has opened the file with these flags, which tell whether it runs the file as a program.
+    pub fn begin_run(&self, ino: Ino, flags: i32) {
         if flags & OPENS_TO_EXECUTE != 0 {
-            self.change(ino, |refs| refs.runs = refs.runs.saturating_add_signed(step));
+            self.change(ino, |refs| refs.runs = refs.runs.saturating_add(1));
+        }
+    }
+
+    /// The kernel has released a handle that it had opened with these flags.
+    pub fn end_run(&self, ino: Ino, flags: i32) {
+        if flags & OPENS_TO_EXECUTE != 0 {
+            self.change(ino, |refs| refs.runs = refs.runs.saturating_sub(1));
         }
     }
 
@@ -158,7 +169,9 @@ impl Handles {
 
     /// Whether the file was written since the last call.
     pub fn take_written(&self, ino: Ino) -> bool {
-        self.references.lock().get_mut(&ino).is_some_and(|refs| std::mem::take(&mut refs.is_written))
+        let mut all = self.references.lock();
+        let Some(refs) = all.get_mut(&ino) else { return false };
+        std::mem::take(&mut refs.is_written)
     }
 
     /// The inodes that the kernel knows.
@@ -169,7 +182,8 @@ impl Handles {
     /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
     /// lost its names, and this session has already reported that it does not use it.
     pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
-        self.change(ino, |refs| refs.opens += 1).then(|| OpenGuard { handles: Some(self.clone()), ino })
+        let is_counted = self.change(ino, |refs| refs.opens += 1);
+        is_counted.then(|| OpenGuard { handles: Some(self.clone()), ino })
     }
 
     /// As [`Handles::open`], for a file that was created without a name.
@@ -188,31 +202,34 @@ impl Handles {
         self.replace_privilege_setter(ino, None);
     }
 
-    /// Returns the previous one.
-    pub fn replace_privilege_setter(
-        &self,
-        ino: Ino,
-        privilege_setter: Option<PrivilegeSetter>,
-    ) -> Option<PrivilegeSetter> {
-        std::mem::replace(&mut self.references.lock().get_mut(&ino)?.privilege_setter, privilege_setter)
+    /// Record who has just set the privileges of this inode. Returns the previous record.
+    pub fn replace_privilege_setter(&self, ino: Ino, setter: Option<PrivilegeSetter>) -> Option<PrivilegeSetter> {
+        let mut all = self.references.lock();
+        let refs = all.get_mut(&ino)?;
+        std::mem::replace(&mut refs.privilege_setter, setter)
     }
 
     /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply
     /// was sent. `None` as in [`Handles::open`].
     pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
-        self.change(ino, |refs| refs.lookups += 1).then(|| LookupGuard { handles: Some(self.clone()), ino })
+        let is_counted = self.change(ino, |refs| refs.lookups += 1);
+        is_counted.then(|| LookupGuard { handles: Some(self.clone()), ino })
     }
 
-    /// The same for an inode of snapshots. `None`: the kernel knows another one by the same number.
+    /// As [`Handles::count_lookup`], for an inode in `.snapshots`. `None`: the kernel knows another inode by the same
+    /// number, which is a hash.
     pub fn count_alias(self: &Arc<Self>, alias: Alias) -> Option<LookupGuard> {
         let lookup = self.count_lookup(alias.number())?;
         let known = *self.references.lock().get_mut(&alias.number())?.alias.get_or_insert(alias);
         (known == alias).then_some(lookup)
     }
 
-    /// `None`: this is an inode of the live tree.
+    /// What a number in `.snapshots` stands for. `None`: this is an inode of the live tree.
     pub fn alias(&self, number: Ino) -> Option<Alias> {
-        is_alias(number).then(|| self.references.lock().get(&number)?.alias)?
+        if !is_alias(number) {
+            return None;
+        }
+        self.references.lock().get(&number)?.alias
     }
 
     /// The kernel has forgotten this many replies.
@@ -229,6 +246,7 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_removed_here)
     }
 
+    /// Whether the proxy counts the inode as in use.
     pub fn is_in_use(&self, ino: Ino) -> bool {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_counted)
     }
@@ -253,8 +271,8 @@ impl Handles {
 
     /// Those of the inodes that the kernel knows and no process has open.
     pub fn not_open(&self, inodes: Vec<Ino>) -> Vec<Ino> {
-        let refs = self.references.lock();
-        inodes.into_iter().filter(|ino| refs.get(ino).is_some_and(|refs| refs.opens == 0)).collect()
+        let all = self.references.lock();
+        inodes.into_iter().filter(|ino| all.get(ino).is_some_and(|refs| refs.opens == 0)).collect()
     }
 
     pub fn open_inodes(&self) -> Vec<Ino> {
@@ -266,6 +284,8 @@ impl Handles {
         self.change(ino, |refs| refs.opens = refs.opens.saturating_sub(1));
     }
 
+    /// Change the references to an inode, and tell the other parts of the mount what follows from that.
+    ///
     /// `false`: the change would make the inode count as in use, but the session has already reported that it does not
     /// use it. Then nothing has changed.
     fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> bool {
@@ -273,19 +293,27 @@ impl Handles {
         let before = all.get(&ino).copied().unwrap_or_default();
         let mut refs = before;
         change(&mut refs);
-        let is_known = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
-        match (before.is_counted, refs.opens > 0 || is_known) {
-            (false, true) if !self.proxy.opened(ino) => return false,
-            (true, false) => self.proxy.closed(ino),
-            _ => {}
+
+        // Lookups count as a use only if the kernel will forget the inode once it is unused.
+        let is_used_by_lookup = refs.lookups > 0 && (refs.is_removed_here || self.forgets_on_request());
+        refs.is_counted = refs.opens > 0 || is_used_by_lookup;
+        if refs.is_counted && !before.is_counted {
+            let may_use = self.proxy.opened(ino);
+            if !may_use {
+                return false;
+            }
+        } else if before.is_counted && !refs.is_counted {
+            self.proxy.closed(ino);
         }
-        refs.is_counted = refs.opens > 0 || is_known;
+
         if before.opens > 0 && refs.opens == 0 {
             // Under the lock, so that it comes before the next open.
             self.overlay.closed(ino);
         }
+
         if refs.opens > 0 || refs.lookups > 0 {
-            if all.insert(ino, refs).is_none() && all.len() > self.known_max && self.forgets_on_request() {
+            let is_new = all.insert(ino, refs).is_none();
+            if is_new && all.len() > self.known_max && self.forgets_on_request() {
                 self.crowded.notify_one();
             }
         } else {
@@ -312,8 +340,12 @@ impl Handles {
 
     /// The mount has ended. Release all inodes that the kernel did not release or forget.
     pub fn close_all(&self) {
-        let refs = std::mem::take(&mut *self.references.lock());
-        refs.into_iter().filter(|(_, refs)| refs.is_counted).for_each(|(ino, _)| self.proxy.closed(ino));
+        let all = std::mem::take(&mut *self.references.lock());
+        for (ino, refs) in all {
+            if refs.is_counted {
+                self.proxy.closed(ino);
+            }
+        }
     }
 }
 

@@ -1,4 +1,8 @@
-//! The files and directories that programs use through this mount.
+//! What the mount records about the files and directories that programs use through it.
+//!
+//! `open` and `close` usually write no entry to the log, so only the mount knows which inodes are in use. For example,
+//! another mount removes a file that a program here has open. The cluster must keep the file until `handles` has
+//! counted its last close. None of these records outlives the mount's process.
 //!
 //! | module | contents |
 //! |---|---|
@@ -36,6 +40,7 @@ const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 pub struct Files {
     handles: Arc<Handles>,
     overlay: Arc<Overlay>,
+    /// One permit for each byte of [`WRITE_BACK_BYTES_MAX`].
     write_back_bytes: Semaphore,
     closes: Closes,
     drafts: Drafts,

@@ -1,5 +1,9 @@
 //! Prevents `write(2)` and stores through a mapping of the same file from undoing each other, on one mount.
 //!
+//! For example, a program has mapped a page, and stores to its byte 0 while another program writes byte 100. The kernel
+//! later writes the whole page back, perhaps with the old byte 100. So the mount remembers recent writes, and lays them
+//! over such a page.
+//!
 //! Files are open for direct IO, so the kernel writes around its page cache (`fuse_direct_io` in fs/fuse/file.c): it
 //! cleans and drops the cached pages of the range, sends the write, and drops the pages again. If a mapping dirties a
 //! page in between, the kernel writes back the whole page, with bytes that are older than the write. Such a request
@@ -14,12 +18,13 @@
 //! The offset of an append is known only after it has completed. Until then it counts as overlapping every page of the
 //! file.
 //!
-//! The kernel zeroes the part of a page after the end of the file when it writes the page back, and when it learns a
-//! new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c, `fuse_change_attributes_i` in
-//! fs/fuse/inode.c). If its file size is outdated at that moment, it zeroes bytes of an append that the page has
-//! already read. So if a page ends in zeros that begin where a remembered write extended the file, that write and the
-//! following ones replace the zeros, unless a page read since then returned other bytes there. Cost: if a program
-//! stores exactly these zeros through a mapping within seconds, they may be lost.
+//! A second case concerns the end of the file. The kernel zeroes the part of a page after the end when it writes the
+//! page back, and when it learns a new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c,
+//! `fuse_change_attributes_i` in fs/fuse/inode.c). If its file size is outdated at that moment, it zeroes bytes of an
+//! append that the page has already read. The mount recognizes such a page: it ends in zeros, which begin where a
+//! remembered write extended the file. That write and the following ones then replace the zeros, unless a page read
+//! since then returned other bytes there. Cost: if a program stores exactly these zeros through a mapping within
+//! seconds, they may be lost.
 //!
 //! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of
 //! the file since it was opened here, which is rare.
@@ -52,6 +57,7 @@ const ZEROS_BEFORE_END_MAX: u64 = 64;
 pub struct Overlay {
     page_bytes: u64,
     state: Mutex<OverlayState>,
+    /// Notified when a write, a write-back or a page read has ended.
     ended: Notify,
 }
 
@@ -60,35 +66,47 @@ struct OverlayState {
     inodes: HashMap<Ino, InodeWrites>,
     /// The remembered writes, oldest first. Some of them may have been forgotten since.
     remembered: VecDeque<Remembered>,
+    /// The memory of all remembered writes.
     bytes: usize,
+    /// The id of the next write. Ids rise in the order of arrival.
     next: u64,
     is_sweeping: bool,
 }
 
+/// Refers to a [`Completed`] write, for its expiry.
 struct Remembered {
     since: Instant,
     ino: Ino,
     id: u64,
 }
 
-/// Exists only while there is something to record.
+/// The record of one inode. It exists only while it has any content.
 #[derive(Default)]
 struct InodeWrites {
     /// The kernel may have cached pages since the inode was opened.
     has_pages: bool,
     /// The offsets of the reads into pages that are in flight.
     page_reads: Vec<u64>,
-    /// In the order of arrival.
+    /// The writes and write-backs in flight, in the order of arrival.
     in_flight: Vec<InFlight>,
-    /// In the order in which they took effect.
+    /// The remembered writes, in the order in which they took effect.
     completed: Vec<Completed>,
 }
 
+/// A write or write-back in flight.
 struct InFlight {
     id: u64,
-    is_write_back: bool,
+    kind: WriteKind,
     /// `None`: an append, whose offset is not known yet.
     range: Option<Range<u64>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteKind {
+    /// A system call, which bypasses the page cache.
+    Write,
+    /// Pages of a mapping.
+    WriteBack,
 }
 
 /// A completed write.
@@ -116,21 +134,21 @@ impl Overlay {
 
     /// A write has arrived; `None` means an append. Must be called in the order of arrival.
     pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> PendingWrite {
-        self.arrived(ino, false, range)
+        self.arrived(ino, WriteKind::Write, range)
     }
 
     /// As [`Overlay::write_arrived`], for pages of a mapping that the kernel writes back.
     pub fn write_back_arrived(self: &Arc<Self>, ino: Ino, range: Range<u64>) -> PendingWrite {
-        self.arrived(ino, true, Some(range))
+        self.arrived(ino, WriteKind::WriteBack, Some(range))
     }
 
-    fn arrived(self: &Arc<Self>, ino: Ino, is_write_back: bool, range: Option<Range<u64>>) -> PendingWrite {
+    fn arrived(self: &Arc<Self>, ino: Ino, kind: WriteKind, range: Option<Range<u64>>) -> PendingWrite {
         let mut state = self.state.lock();
         let id = state.next;
         state.next += 1;
         let inode = state.inodes.entry(ino).or_default();
-        inode.has_pages |= is_write_back;
-        inode.in_flight.push(InFlight { id, is_write_back, range });
+        inode.has_pages |= kind == WriteKind::WriteBack;
+        inode.in_flight.push(InFlight { id, kind, range });
         PendingWrite { overlay: self.clone(), ino, id }
     }
 
@@ -147,7 +165,8 @@ impl Overlay {
     pub async fn page_reads_ended(&self, ino: Ino, before: u64) {
         loop {
             let ended = self.ended.notified();
-            if self.state.lock().inodes.get(&ino).is_none_or(|inode| inode.page_reads.iter().all(|at| *at >= before)) {
+            let has_earlier_read = |inode: &InodeWrites| inode.page_reads.iter().any(|offset| *offset < before);
+            if !self.state.lock().inodes.get(&ino).is_some_and(has_earlier_read) {
                 return;
             }
             ended.await;
@@ -212,9 +231,9 @@ impl PendingWrite {
 
     fn is_first(&self) -> bool {
         let state = self.overlay.state.lock();
-        let in_flight = state.inodes.get(&self.ino).map_or(&[][..], |inode| &inode.in_flight);
-        let own = in_flight.iter().find(|one| one.id == self.id);
-        own.is_none_or(|own| !in_flight.iter().any(|earlier| earlier.blocks(own)))
+        let Some(inode) = state.inodes.get(&self.ino) else { return true };
+        let Some(own) = inode.in_flight.iter().find(|write| write.id == self.id) else { return true };
+        !inode.in_flight.iter().any(|other| other.blocks(own))
     }
 
     /// Replace the parts of written-back pages that are older than completed writes. Must be called after
@@ -225,12 +244,14 @@ impl PendingWrite {
         if inode.completed.is_empty() {
             return pages;
         }
-        let (range, zeroed) =
-            (offset..offset.saturating_add(pages.len() as u64), inode.zeroed(offset, &pages, self.overlay.page_bytes));
+
+        let range = offset..offset.saturating_add(pages.len() as u64);
+        let zeroed = inode.zeroed(offset, &pages, self.overlay.page_bytes);
         let mut parts = inode.completed.iter().flat_map(|write| write.newer_parts(&range, &zeroed)).peekable();
         if parts.peek().is_none() {
             return pages;
         }
+
         let mut pages = BytesMut::from(pages);
         for (at, bytes) in parts {
             let from = (at - offset) as usize;
@@ -247,17 +268,22 @@ impl PendingWrite {
         if !inode.has_pages || data.is_empty() {
             return;
         }
+
         let range = offset..offset.saturating_add(data.len() as u64);
         let is_at_end = range.end == size;
-        let (unread, current) = (Vec::from([range.clone()]), Vec::from([range]));
+        let unread = Vec::from([range.clone()]);
+        let current = Vec::from([range]);
         let write = Completed { id: self.id, version, offset, data, is_at_end, unread, current };
         let bytes = write.bytes();
-        inode.completed.insert(inode.completed.partition_point(|other| other.version < version), write);
+        let position = inode.completed.partition_point(|other| other.version < version);
+        inode.completed.insert(position, write);
         state.bytes += bytes;
+
         let now = Instant::now();
         state.remembered.push_back(Remembered { since: now, ino: self.ino, id: self.id });
         state.forget_old(now);
-        if !std::mem::replace(&mut state.is_sweeping, true) {
+        if !state.is_sweeping {
+            state.is_sweeping = true;
             tokio::spawn(self.overlay.clone().sweep());
         }
     }
@@ -267,7 +293,7 @@ impl Drop for PendingWrite {
     fn drop(&mut self) {
         let mut state = self.overlay.state.lock();
         if let Some(inode) = state.inodes.get_mut(&self.ino) {
-            inode.in_flight.retain(|one| one.id != self.id);
+            inode.in_flight.retain(|write| write.id != self.id);
         }
         state.remove_idle(self.ino);
         drop(state);
@@ -286,14 +312,17 @@ impl PageRead {
     /// The read of `length` bytes returned these bytes of this version; the rest is after the end of the file. So the
     /// pages contain all writes up to this version.
     pub fn completed(&self, length: u64, bytes: &[u8], version: LogIndex) {
-        let (offset, page) = (self.offset, self.overlay.page_bytes);
+        let page_bytes = self.overlay.page_bytes;
         // The kernel caches only pages that were read completely.
-        let (from, to) = (offset.next_multiple_of(page), offset.saturating_add(length) / page * page);
+        let start = self.offset.next_multiple_of(page_bytes);
+        let end = self.offset.saturating_add(length) / page_bytes * page_bytes;
+        let pages = start..end;
+
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version <= version) {
-            cut(&mut write.unread, &(from..to));
-            write.compare(&(from..to), offset, bytes);
+            cut(&mut write.unread, &pages);
+            write.compare(&pages, self.offset, bytes);
         }
         state.forget_replaced(self.ino);
     }
@@ -317,29 +346,36 @@ impl InodeWrites {
     /// The ranges of these pages that the kernel may have zeroed: the zeros at the end of each page, from a former end
     /// of the file on.
     fn zeroed(&self, offset: u64, pages: &[u8], page_bytes: u64) -> Vec<Range<u64>> {
-        let zeroed = |(number, page): (usize, &[u8])| {
-            let from = offset + number as u64 * page_bytes;
-            let zeros = page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1) as u64;
-            let (zeros, end) = (from + zeros, from + page.len() as u64);
-            if zeros == end {
-                return None;
-            }
-            let former_ends = self.completed.iter().filter(|write| write.is_at_end).map(|write| write.offset);
-            // A page that is wholly after the end of the file is dropped, not zeroed.
-            let in_page = zeros.max(from + 1)..end.min(zeros + ZEROS_BEFORE_END_MAX);
-            former_ends.filter(|former_end| in_page.contains(former_end)).min().map(|former_end| former_end..end)
-        };
-        pages.chunks(page_bytes as usize).enumerate().filter_map(zeroed).collect()
+        let numbered = pages.chunks(page_bytes as usize).enumerate();
+        numbered.filter_map(|(number, page)| self.zeroed_in_page(offset + number as u64 * page_bytes, page)).collect()
+    }
+
+    /// As [`InodeWrites::zeroed`], for the one page that begins at the offset `start`.
+    fn zeroed_in_page(&self, start: u64, page: &[u8]) -> Option<Range<u64>> {
+        let end = start + page.len() as u64;
+        let bytes_before_zeros = page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let zeros_start = start + bytes_before_zeros as u64;
+        if zeros_start == end {
+            return None;
+        }
+
+        // Look for a former end of the file near the start of the zeros. The start of the page does not count, because
+        // a page that is wholly after the end of the file is dropped, not zeroed.
+        let candidates = zeros_start.max(start + 1)..end.min(zeros_start + ZEROS_BEFORE_END_MAX);
+        let former_ends = self.completed.iter().filter(|write| write.is_at_end).map(|write| write.offset);
+        let former_end = former_ends.filter(|former_end| candidates.contains(former_end)).min()?;
+        Some(former_end..end)
     }
 }
 
 impl InFlight {
+    /// Whether `later` must wait until this request has ended.
     fn blocks(&self, later: &InFlight) -> bool {
         let overlap = match (&self.range, &later.range) {
             (Some(one), Some(other)) => !intersection(one, other).is_empty(),
             _ => true,
         };
-        self.id < later.id && self.is_write_back != later.is_write_back && overlap
+        self.id < later.id && self.kind != later.kind && overlap
     }
 }
 
@@ -349,8 +385,8 @@ impl Completed {
         self.data.len() + WRITE_OVERHEAD_BYTES
     }
 
-    /// A page read returned these bytes from `offset` on. If they differ from the write, it has been replaced or
-    /// cleared since, perhaps by another mount.
+    /// Compare the write with a page read, which has filled these `pages` and returned `bytes` from `offset` on. If
+    /// they differ, the write has been replaced or cleared since, perhaps by another mount.
     fn compare(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
         let overlap = intersection(&(self.offset..self.offset + self.data.len() as u64), pages);
         if overlap.is_empty() {
@@ -368,9 +404,8 @@ impl Completed {
         let unread = self.unread.iter().map(|part| intersection(part, range));
         let lost = self.current.iter().flat_map(|part| zeroed.iter().map(|zeroed| intersection(part, zeroed)));
         let parts = unread.chain(lost).filter(|part| !part.is_empty());
-        parts.map(|part| {
-            (part.start, &self.data[(part.start - self.offset) as usize..(part.end - self.offset) as usize])
-        })
+        let in_data = |offset: u64| (offset - self.offset) as usize;
+        parts.map(move |part| (part.start, &self.data[in_data(part.start)..in_data(part.end)]))
     }
 }
 
@@ -390,14 +425,14 @@ impl OverlayState {
     /// Forget the writes that are too old, and the oldest ones while there are too many bytes.
     fn forget_old(&mut self, now: Instant) {
         while let Some(&Remembered { since, ino, id }) = self.remembered.front() {
-            let is_over = self.bytes > REMEMBERED_BYTES_MAX;
-            if now.duration_since(since) < REMEMBERED_TIME && !is_over {
+            let is_over_limit = self.bytes > REMEMBERED_BYTES_MAX;
+            if now.duration_since(since) < REMEMBERED_TIME && !is_over_limit {
                 break;
             }
             self.remembered.pop_front();
             match self.inodes.get(&ino) {
                 // The pages that are being read may be older than the write.
-                Some(inode) if !inode.page_reads.is_empty() && !is_over => {
+                Some(inode) if !inode.page_reads.is_empty() && !is_over_limit => {
                     self.remembered.push_back(Remembered { since: now, ino, id });
                 }
                 _ => self.forget(ino, id),

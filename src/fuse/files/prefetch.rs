@@ -9,7 +9,7 @@ use keelfs_fs::Ino;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// The lookups that the cache could not answer before the first page is read, and before each later one.
+/// How many lookups must miss the cache before the first page is read, and before each later page.
 const MISSES_FIRST: u32 = 2;
 const MISSES_PER_PAGE: u32 = 8;
 /// A directory without a miss for this time is read ahead from its beginning again.
@@ -20,7 +20,9 @@ pub struct Prefetch {
     directories: Mutex<Expiring<Ino, ReadAhead>>,
 }
 
+/// The progress of reading one directory ahead.
 struct ReadAhead {
+    /// After so many further misses, the next page is read.
     misses_left: u32,
     /// The cookie after which the next page begins. `None`: a page is being read, or the last one was.
     next: Option<u64>,
@@ -33,7 +35,7 @@ impl Prefetch {
         let mut ahead =
             directories.remove(&directory).unwrap_or(ReadAhead { misses_left: MISSES_FIRST, next: Some(0) });
         ahead.misses_left = ahead.misses_left.saturating_sub(1);
-        let due = ahead.next.take_if(|_| ahead.misses_left == 0);
+        let due = if ahead.misses_left == 0 { ahead.next.take() } else { None };
         directories.insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
         due
     }

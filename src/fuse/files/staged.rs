@@ -1,5 +1,8 @@
 //! Contents that programs pass in parts, for a compare-and-swap that does not fit into one attribute.
 //!
+//! A program sets the attribute `user.keelfs.stage` once for each part, and then `user.keelfs.cas-staged` to swap the
+//! whole content in. The mount collects the parts here.
+//!
 //! Decision: the parts stay in the memory of the mount. So a program needs no file beside the one that it changes, and
 //! leaves nothing behind if it is killed.
 //!
@@ -20,7 +23,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// How long a content is kept after its latest part.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
-/// The kernel does not say through which descriptor an attribute is set, so the program chooses an id.
+/// Identifies a content. The kernel does not say through which descriptor an attribute is set, so the program chooses
+/// an id.
 #[derive(PartialEq, Eq, Hash)]
 pub struct ContentKey {
     pub ino: Ino,
@@ -36,7 +40,7 @@ struct Content {
 
 pub struct Staged {
     contents: Mutex<HashMap<ContentKey, Content>>,
-    /// In bytes.
+    /// One permit for each byte that the contents may use.
     memory: Arc<Semaphore>,
 }
 
@@ -63,11 +67,14 @@ impl Staged {
     /// Add a part at the end of a content. The offset 0 begins a new content. An error drops the content.
     pub fn add(&self, key: ContentKey, offset: u64, part: &[u8]) -> Result<(), Errno> {
         let now = Instant::now();
-        let earlier = self.contents.lock().remove(&key).filter(|_| offset > 0);
-        let mut content = match offset {
-            // The id may be as long as an attribute. This also limits the number of contents.
-            0 => Content { bytes: Vec::new(), last_part: now, memory: self.reserve(XATTR_VALUE_BYTES_MAX)? },
-            _ => of_length(earlier, offset)?,
+        let earlier = self.contents.lock().remove(&key);
+        let mut content = if offset == 0 {
+            // Return the memory of an abandoned content first.
+            drop(earlier);
+            // Reserve memory for the id, which may be as long as an attribute. This also limits the number of contents.
+            Content { bytes: Vec::new(), last_part: now, memory: self.reserve(XATTR_VALUE_BYTES_MAX)? }
+        } else {
+            of_length(earlier, offset)?
         };
         if content.bytes.len() + part.len() > STAGED_CONTENT_BYTES_MAX {
             return Err(Errno::EFBIG);
@@ -97,6 +104,7 @@ impl Staged {
     }
 }
 
+/// Check that a content was not dropped, and has the length that its program expects.
 fn of_length(content: Option<Content>, length: u64) -> Result<Content, Errno> {
     let content = content.ok_or(Errno::EBUSY)?;
     if content.bytes.len() as u64 == length { Ok(content) } else { Err(Errno::EINVAL) }

@@ -1,15 +1,19 @@
-//! Where the kernel has each directory, and further copies of those that it cannot move.
+//! Chooses the FUSE node id of each directory, so that the kernel can follow when another mount moves a directory.
 //!
-//! The kernel allows a directory one name. If a lookup finds it in another parent, the kernel moves it there, but only if
-//! two locks are free (`__d_unalias`). They never are within a `rename` between directories. Otherwise the lookup fails
-//! with `ESTALE`, and the kernel repeats the call once.
+//! The kernel knows a directory as a *node*, whose id is usually the inode number, and allows that node only one name.
+//! Suppose that another mount renames `a/d` to `b/d`. When a lookup then finds `d` in `b`, the kernel must move the
+//! node there. It does so only if two locks are free (`__d_unalias`), and they never are within a `rename` between
+//! directories. Otherwise the lookup fails with `ESTALE`, and the kernel repeats the system call once. The mount makes
+//! sure that this second try succeeds:
 //!
-//! The first lookup gets the known node, because working directories and watches follow a move. The kernel does not report
-//! the outcome. But after a success, the thread's next request is about that directory, whose attributes are not cached.
-//! After any other request, the thread gets a *copy* of each moved directory: the same inode with a new node id.
+//! 1. The first lookup gets the known node, because working directories and watches follow a node that moves.
+//! 2. The kernel does not report whether the move has worked. But after a success, the thread's next request is about
+//!    that directory, whose attributes are not cached.
+//! 3. After any other request, the thread's lookups get a *duplicate* of each moved directory: the same inode with a
+//!    new node id, which the kernel need not move.
 //!
-//! The kernel caches no attributes of a directory with copies. So all copies are current, and `stat` shows the number of
-//! the inode.
+//! The kernel may cache no attributes of a directory with duplicates. So all duplicates are current, and `stat` shows
+//! the number of the inode.
 
 use super::expiring::Expiring;
 use super::inode::Caller;
@@ -19,51 +23,66 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A node id with this bit is that of a copy. It contains the inode, so that file handles stay valid.
+/// A node id with this bit is that of a duplicate. Its low [`INODE_BITS`] are the inode, so that file handles stay
+/// valid. The bits in between number the duplicates.
 const DUPLICATE: u64 = 1 << 63;
 const INODE_BITS: u32 = 52;
 const DUPLICATES_MAX: u64 = DUPLICATE >> INODE_BITS;
 /// How long the kernel may take to repeat a call.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
+/// The nodes of all directories that the kernel knows.
 #[derive(Default)]
 pub struct DirectoryNodes(Mutex<NodeTable>);
 
 #[derive(Default)]
 struct NodeTable {
-    /// The nodes of each directory. The one that was placed last is the last one.
+    /// The nodes of each directory, in the order in which they were placed in a parent.
     directories: HashMap<Ino, Vec<Node>>,
-    /// By thread: the node that the kernel is trying to move, and its new parent.
-    moves: Expiring<u32, (INodeNo, INodeNo)>,
-    /// The threads whose move may have failed.
+    /// The move that the kernel is trying for each thread.
+    moves: Expiring<u32, Move>,
+    /// The threads whose move may have failed, so that the kernel repeats their system call.
     retrying: Expiring<u32, ()>,
 }
 
+struct Move {
+    node: INodeNo,
+    new_parent: INodeNo,
+}
+
+/// One id by which the kernel knows a directory.
 #[derive(Clone, Copy)]
 struct Node {
     id: INodeNo,
-    /// `None`: it was found by a file handle. The kernel can attach it anywhere.
+    /// Where the kernel has the node. `None`: it was found by a file handle, and the kernel can attach it anywhere.
     parent: Option<INodeNo>,
-    /// The kernel has tried to move it since.
+    /// The kernel has tried to move the node out of `parent`, and the outcome is unknown.
     may_have_left: bool,
+    /// When `parent` was set.
     placed: Instant,
+    /// The number of replies with this node that the kernel has not forgotten.
     lookups: u64,
 }
 
 /// How a request has found a directory.
 #[derive(Clone, Copy)]
 pub enum Route {
-    Name {
-        parent: INodeNo,
-    },
-    /// The same for the replay process, whose events must reach the watched node.
-    Replay {
-        parent: INodeNo,
-    },
-    /// `.` of this node.
+    /// By its name in this parent.
+    Name { parent: INodeNo },
+    /// By name, for the [replay process](crate::replay). It gets no duplicate, because its events must reach the
+    /// watched node.
+    Replay { parent: INodeNo },
+    /// As `.` of this node.
     Itself(INodeNo),
-    /// `..`
+    /// As `..` of a node.
     Upwards,
+}
+
+/// Whether a lookup may get a new duplicate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Duplicates {
+    Allowed,
+    Forbidden,
 }
 
 /// The inode of a node other than the root.
@@ -80,8 +99,8 @@ impl DirectoryNodes {
         }
         let mut table = self.0.lock();
         let id = match route {
-            Route::Name { parent } => table.choose(ino, parent, caller, true),
-            Route::Replay { parent } => table.choose(ino, parent, caller, false),
+            Route::Name { parent } => table.choose(ino, parent, caller, Duplicates::Allowed),
+            Route::Replay { parent } => table.choose(ino, parent, caller, Duplicates::Forbidden),
             Route::Itself(id) => id,
             Route::Upwards => table.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
         };
@@ -89,13 +108,15 @@ impl DirectoryNodes {
         id
     }
 
-    /// Each request tells whether the last move of its thread has succeeded.
+    /// Record a request of this thread. If the kernel was moving a node for the thread, a request `about` that node
+    /// shows that the move has succeeded.
     pub fn note_request(&self, tid: u32, about: INodeNo) {
         let mut table = self.0.lock();
-        match table.moves.remove(&tid) {
-            Some((id, parent)) if id == about => table.place(id, parent),
-            Some(_) => _ = table.retrying.insert(tid, (), Instant::now() + RETRY_TIME),
-            None => {}
+        let Some(Move { node, new_parent }) = table.moves.remove(&tid) else { return };
+        if node == about {
+            table.place(node, new_parent);
+        } else {
+            table.note_retry(tid);
         }
     }
 
@@ -107,6 +128,7 @@ impl DirectoryNodes {
         }
     }
 
+    /// The kernel has forgotten so many replies with this node.
     pub fn forget(&self, id: INodeNo, lookups: u64) {
         let directories = &mut self.0.lock().directories;
         let Some(nodes) = directories.get_mut(&inode_of(id)) else { return };
@@ -119,7 +141,7 @@ impl DirectoryNodes {
         }
     }
 
-    /// Whether the kernel may cache the attributes of this inode: it has no copies, and is not being moved.
+    /// Whether the inode has no duplicates, and is not being moved. Only then may the kernel cache its attributes.
     pub fn has_one_stable_node(&self, ino: Ino) -> bool {
         self.0.lock().nodes(ino).iter().all(|node| node.id.0 == ino.0 && !node.may_have_left)
     }
@@ -134,7 +156,9 @@ impl DirectoryNodes {
 }
 
 impl NodeTable {
-    fn choose(&mut self, ino: Ino, parent: INodeNo, caller: Caller, may_copy: bool) -> INodeNo {
+    /// The node with which to answer a lookup that has found this directory in `parent`.
+    fn choose(&mut self, ino: Ino, parent: INodeNo, caller: Caller, duplicates: Duplicates) -> INodeNo {
+        // The kernel needs no move if the directory is new to it, has no parent yet, or is already in this parent.
         let nearest = self.nearest(ino, parent);
         let Some(node) = nearest.filter(|node| node.parent.is_some()) else {
             let id = nearest.map_or(INodeNo(ino.0), |node| node.id);
@@ -144,26 +168,34 @@ impl NodeTable {
         if node.parent == Some(parent) && !node.may_have_left {
             return node.id;
         }
+
         // The kernel refuses to move a directory below itself with ELOOP, and does not try again.
-        let would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
-        // A move between two copies of its parent would change the `..` of all who work in it.
-        let is_twin = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
-        let is_in_twin = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_twin));
-        if may_copy
-            && (would_fail || is_in_twin)
-            && let Some(copy) = self.unused_id(ino)
+        let move_would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
+        // A move between two duplicates of its parent would change the `..` of all who work in the directory.
+        let is_duplicate_of_parent = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
+        let is_in_duplicate = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_duplicate_of_parent));
+        let needs_duplicate = move_would_fail || is_in_duplicate;
+        if needs_duplicate
+            && duplicates == Duplicates::Allowed
+            && let Some(duplicate) = self.unused_id(ino)
         {
-            self.place(copy, parent);
-            return copy;
+            self.place(duplicate, parent);
+            return duplicate;
         }
-        // A lookup that has overlapped a rename of this mount may have found the old name, and moves nothing.
+
+        // Let the kernel try the move. But a lookup that has overlapped a rename of this mount may have found the old
+        // name, so it records no move.
         if caller.arrived > node.placed {
             self.node(node.id).may_have_left = true;
-            self.moves.insert(caller.tid, (node.id, parent), Instant::now() + RETRY_TIME);
+            self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
         } else {
-            self.retrying.insert(caller.tid, (), Instant::now() + RETRY_TIME);
+            self.note_retry(caller.tid);
         }
         node.id
+    }
+
+    fn note_retry(&mut self, tid: u32) {
+        self.retrying.insert(tid, (), Instant::now() + RETRY_TIME);
     }
 
     fn nodes(&self, ino: Ino) -> &[Node] {
@@ -176,16 +208,17 @@ impl NodeTable {
         nodes.iter().rfind(|node| node.parent == Some(parent)).or(nodes.last()).copied()
     }
 
-    /// An unknown node is added.
+    /// The node with this id, which is added if it is unknown.
     fn node(&mut self, id: INodeNo) -> &mut Node {
         let nodes = self.directories.entry(inode_of(id)).or_insert_with(|| Vec::with_capacity(1));
-        let position = nodes.iter().position(|node| node.id == id).unwrap_or_else(|| {
+        let position = nodes.iter().position(|node| node.id == id).unwrap_or(nodes.len());
+        if position == nodes.len() {
             nodes.push(Node { id, parent: None, may_have_left: false, placed: Instant::now(), lookups: 0 });
-            nodes.len() - 1
-        });
+        }
         &mut nodes[position]
     }
 
+    /// Record that the kernel has this node in this parent.
     fn place(&mut self, id: INodeNo, parent: INodeNo) {
         let node = self.node(id);
         *node = Node { parent: Some(parent), may_have_left: false, placed: Instant::now(), ..*node };
@@ -194,15 +227,18 @@ impl NodeTable {
         }
     }
 
+    /// Whether `upper` is `lower` or one of its ancestors in the kernel.
     fn is_above(&self, upper: INodeNo, lower: INodeNo) -> bool {
-        let parent = |id: &INodeNo| self.nodes(inode_of(*id)).iter().find(|node| node.id == *id)?.parent;
-        // Records of uncertain moves may form a circle.
-        std::iter::successors(Some(lower), parent).take(self.directories.len()).any(|id| id == upper)
+        let parent_of = |id: &INodeNo| self.nodes(inode_of(*id)).iter().find(|node| node.id == *id)?.parent;
+        // The walk needs a limit, because records of uncertain moves may form a circle.
+        let mut ancestors = std::iter::successors(Some(lower), parent_of).take(self.directories.len());
+        ancestors.any(|id| id == upper)
     }
 
+    /// An id for a further node of this directory. `None`: it has too many duplicates.
     fn unused_id(&self, ino: Ino) -> Option<INodeNo> {
-        let copies = (0..DUPLICATES_MAX).map(|number| DUPLICATE | number << INODE_BITS | ino.0);
-        let mut ids = [ino.0].into_iter().chain(copies).map(INodeNo);
+        let duplicates = (0..DUPLICATES_MAX).map(|number| DUPLICATE | number << INODE_BITS | ino.0);
+        let mut ids = [ino.0].into_iter().chain(duplicates).map(INodeNo);
         ids.find(|id| self.nodes(ino).iter().all(|node| node.id != *id))
     }
 }

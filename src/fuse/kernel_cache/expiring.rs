@@ -9,8 +9,11 @@ const ENTRIES_MAX: usize = 100_000;
 /// How often expired entries are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A map that returns a value only until its expiry. Insertions remove the expired entries from time to time.
 pub struct Expiring<K, V> {
+    /// Each value with its expiry.
     entries: HashMap<K, (V, Instant)>,
+    /// When expired entries were last removed.
     swept: Instant,
 }
 
@@ -21,7 +24,7 @@ impl<K, V> Default for Expiring<K, V> {
 }
 
 impl<K: Hash + Eq, V> Expiring<K, V> {
-    /// `false`: the map is full, and unchanged.
+    /// Insert a value that expires at `until`. `false`: the map is full, and the value was not inserted.
     pub fn insert(&mut self, key: K, value: V, until: Instant) -> bool {
         let now = Instant::now();
         if now >= self.swept + SWEEP_INTERVAL {
@@ -47,12 +50,15 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
         self.entries.remove(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
     }
 
-    /// Remove and return the values of these keys; `None`: all.
+    /// Remove these keys, and return their values that have not expired. `None`: all keys.
     pub fn take(&mut self, keys: Option<&[K]>) -> Vec<V> {
         let now = Instant::now();
         match keys {
             Some(keys) => keys.iter().filter_map(|key| self.remove(key)).collect(),
-            None => self.entries.drain().filter(|(_, (_, until))| *until > now).map(|(_, (value, _))| value).collect(),
+            None => {
+                let unexpired = self.entries.drain().filter(|(_, (_, until))| *until > now);
+                unexpired.map(|(_, (value, _))| value).collect()
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The inodes that the kernel knows.
+//! The table of the inodes that the kernel knows, with a [`KernelInode`] for each.
 
 use super::inode::KernelInode;
 use crate::mount::root::Root;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 pub struct KernelInodes {
-    /// The kernel never forgets it.
+    /// The root of the mount, which the kernel never forgets.
     root: Arc<Root>,
     inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
 }
@@ -32,16 +32,17 @@ impl KernelInodes {
         Arc::new(KernelInodes { root, inodes: Mutex::default() })
     }
 
-    /// Record attributes that the kernel is about to get. It must already know the inode, or a lookup of it must be
-    /// counted.
+    /// Record attributes that the kernel is about to get, and `then` use the inode's record. The kernel must already
+    /// know the inode, or a lookup of it must be counted. Otherwise nothing would remove the record again.
     pub fn learn<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
-        let (mut inodes, now) = (self.inodes.lock(), Instant::now());
+        let mut inodes = self.inodes.lock();
+        let now = Instant::now();
         let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found, now))).at(now);
         inode.learn(found);
         then(inode)
     }
 
-    /// `None`: the kernel does not know the inode.
+    /// Use the record of an inode. `None`: the kernel does not know the inode.
     pub fn with<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> T) -> Option<T> {
         self.inodes.lock().get_mut(&ino).map(|inode| then(inode.at(Instant::now())))
     }

@@ -1,4 +1,15 @@
-//! What the kernel may cache, and how it loses what has changed. docs/kernel.md has the rules.
+//! What the kernel has cached of this mount, and how the mount keeps those caches current.
+//!
+//! The kernel keeps its own *copy* of each inode's attributes. It also caches the pages of files, and names. Other
+//! mounts change the tree without this kernel's knowledge. For example, another machine extends a file from 100 to 200
+//! bytes. Unless this mount corrects the copy, `lseek(SEEK_END)` here can still return 100.
+//!
+//! The mount has two means: its *replies* to the kernel's requests, and *notifications*, which it sends without a
+//! request. It cannot see their effect, so it records what it has sent, and infers what the kernel may have.
+//! [`inode`] explains that for attributes and pages, and [`names`] for names. docs/kernel.md lists all rules.
+//!
+//! Invariant: the kernel may cache an answer only while the mount has a record of that permission, a *grant*. A change
+//! finds the grant, and ends it or waits for its end.
 
 mod attributes;
 pub mod directory_nodes;
@@ -33,10 +44,18 @@ pub struct KernelCache {
     directory_nodes: Arc<DirectoryNodes>,
     attributes: CachedAttributes,
     names: Option<Arc<CachedNames>>,
-    /// Directory, thread and user: the kernel may have checked this search with old permissions.
-    rechecks: Mutex<Expiring<(Ino, u32, u32), ()>>,
+    /// The searches of directories that the kernel may have permitted by old permissions.
+    rechecks: Mutex<Expiring<Search, ()>>,
     notifier: Arc<Notifier>,
     refresher: Option<Refresher>,
+}
+
+/// A thread's lookup in a directory, as a user.
+#[derive(PartialEq, Eq, Hash)]
+struct Search {
+    directory: Ino,
+    tid: u32,
+    uid: u32,
 }
 
 impl KernelCache {
@@ -91,13 +110,14 @@ impl KernelCache {
         self.refresher.as_ref()
     }
 
-    /// See [`CachedAttributes::grant`].
+    /// Record that the kernel may cache these attributes, and return for how long ([`CachedAttributes::grant`]). The
+    /// time is zero for a directory with a [name in doubt](names): the kernel must ask before each use of that name.
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
         let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
         if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }
     }
 
-    /// The proxy has dropped its answers about these objects; `None`: all.
+    /// These objects are about to change, and the proxy has dropped its answers about them. `None`: all objects.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             names.touch(objects);
@@ -105,23 +125,24 @@ impl KernelCache {
         self.attributes.invalidate(objects);
     }
 
-    /// It is another client that changes these objects.
+    /// Called after [`KernelCache::invalidate`] if the change may be another client's.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
-            self.attributes.invalidate(Some(&names.touch_by_other(objects)));
+            let parents = names.touch_by_other(objects);
+            self.attributes.invalidate(Some(&parents));
         }
     }
 
     /// The next lookup of this caller in the directory must check the permissions again.
     pub fn note_recheck(&self, directory: Ino, tid: u32, uid: u32, until: Instant) {
-        self.rechecks.lock().insert((directory, tid, uid), (), until);
+        self.rechecks.lock().insert(Search { directory, tid, uid }, (), until);
     }
 
     pub fn is_recheck_due(&self, directory: Ino, tid: u32, uid: u32) -> bool {
-        self.rechecks.lock().get(&(directory, tid, uid)).is_some()
+        self.rechecks.lock().get(&Search { directory, tid, uid }).is_some()
     }
 
     pub fn end_recheck(&self, directory: Ino, tid: u32, uid: u32) {
-        self.rechecks.lock().remove(&(directory, tid, uid));
+        self.rechecks.lock().remove(&Search { directory, tid, uid });
     }
 }

@@ -1,6 +1,8 @@
-//! Notifications to the kernel.
+//! Sends *notifications*: the FUSE messages with which the mount corrects the kernel's caches without a request.
 //!
-//! fuser 0.21 lacks one of them, hides the result of another, and cannot send a third without data.
+//! The messages are encoded here, and written to the FUSE device. fuser 0.21 does not fit: it lacks
+//! `FUSE_NOTIFY_PRUNE`, hides the result of `FUSE_NOTIFY_INVAL_INODE`, and cannot send `FUSE_NOTIFY_STORE` without
+//! data.
 
 use super::directory_nodes::DirectoryNodes;
 use crate::mount::root::Root;
@@ -24,6 +26,7 @@ const INODES_MAX: usize = 4096;
 const STORE_BYTES_MAX: u64 = 1 << 30;
 
 pub struct Notifier {
+    /// The open FUSE device.
     pub(super) device: OwnedFd,
     pub(super) root: Arc<Root>,
     pub(super) directory_nodes: Arc<DirectoryNodes>,
@@ -44,14 +47,15 @@ impl Notifier {
     }
 
     fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
-        let number = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
-        self.send(NOTIFY_INVAL_INODE, &[number, offset, 0].map(u64::to_ne_bytes).concat())
+        let node = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
+        // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. 0 means up to the end.
+        self.send(NOTIFY_INVAL_INODE, &[node, offset, 0].map(u64::to_ne_bytes).concat())
     }
 
     /// Tell the kernel that a file has at least this size. May block until a page that is being read has arrived.
     ///
-    /// The notification claims to store bytes that end there, from an address that cannot be read. The kernel raises
-    /// the size, locks the first page, and fails without changing it.
+    /// FUSE has no message that only raises a size. So this one claims to store bytes that end at `size`, from a null
+    /// pointer. The kernel raises the size, locks the first page, and then fails without changing the page.
     pub fn extend(&self, ino: Ino, size: u64) {
         let length = size.min(STORE_BYTES_MAX) as usize;
         // `struct fuse_notify_store_out`: the inode, the offset, the length, and padding.
@@ -71,8 +75,9 @@ impl Notifier {
     pub fn prune(&self, inodes: &[Ino]) {
         let nodes: Vec<INodeNo> = inodes.iter().flat_map(|ino| self.directory_nodes.ids(*ino)).collect();
         for inodes in nodes.chunks(INODES_MAX) {
+            // `struct fuse_notify_prune_out`: the count and padding. The node ids follow.
             let mut body = [inodes.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();
-            body.extend(inodes.iter().flat_map(|ino| ino.0.to_ne_bytes()));
+            body.extend(inodes.iter().flat_map(|node| node.0.to_ne_bytes()));
             if let Err(errno) = self.send(NOTIFY_PRUNE, &body) {
                 tracing::debug!("cannot ask the kernel to forget {} inodes: {errno}", inodes.len());
             }

@@ -1,15 +1,16 @@
 //! Files that only one mount at a time may lock: the indexes of SQLite's write-ahead logs, and the lock files of LMDB.
 //!
-//! Processes share such an *index* as mapped memory, and mappings are not coherent between mounts. If two mounts used one
-//! database, each would have its own index and overwrite what the other has committed. So while programs of
-//! a mount hold `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the
-//! programs of all other mounts.
+//! Processes share such an *index* as mapped memory, and mappings are not coherent between mounts. If two mounts used
+//! one database, each would have its own index and overwrite what the other has committed. So while programs of a mount
+//! hold `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the programs of all
+//! other mounts.
 //!
 //! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use, so the exclusion also
-//! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the mount.
+//! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the
+//! mount.
 
 use super::indexes::Indexes;
-use super::{LockTable, TableState};
+use super::{ClaimedLocks, LockTable, TableState};
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
 
 /// The owner of a claim. The kernel's owner numbers are scrambled addresses, and never this one.
@@ -20,7 +21,8 @@ pub const CLAIM_MODE: LockMode = LockMode::Exclusive;
 
 impl LockTable {
     /// Whether this mount must claim the inode before this owner may lock it. The answer stays the same while a
-    /// request is counted or a lock is held, whatever names the file gets: a lock must end where it was taken.
+    /// request is counted or a lock is held, even if the file is renamed. A lock must be released where it is kept: in
+    /// the mount or in the cluster.
     pub fn needs_claim(&self, ino: Ino, owner: LockOwner) -> bool {
         self.state.lock().needs_claim(ino, owner, &self.indexes)
     }
@@ -44,21 +46,23 @@ impl LockTable {
         Some(owner)
     }
 
-    /// Use the locks on claimed files in this session. Those of an earlier one have ended with their claims.
+    /// Run `work` on the locks that programs hold on claimed files in this session. The locks of an earlier session
+    /// have ended with its claims.
     pub fn with_claimed<T>(
         &self,
         session: SessionId,
         work: impl FnOnce(&mut Locks) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        let mut newest = self.claimed.lock();
-        if session > newest.0 {
-            *newest = (session, Locks::default());
+        let mut claimed = self.claimed.lock();
+        if session > claimed.session {
+            *claimed = ClaimedLocks { session, locks: Locks::default() };
         }
-        if session == newest.0 { work(&mut newest.1) } else { Err(Refusal::SessionEnded) }
+        if session == claimed.session { work(&mut claimed.locks) } else { Err(Refusal::SessionEnded) }
     }
 
+    /// Release this owner's locks on a claimed file. With the claim itself, the locks of all owners end.
     pub fn release_claimed(&self, ino: Ino, owner: LockOwner) {
-        let (session, locks) = &mut *self.claimed.lock();
+        let ClaimedLocks { session, locks } = &mut *self.claimed.lock();
         if owner == CLAIMANT { locks.forget(ino) } else { locks.release_owner(ino, *session, owner) }
     }
 }
@@ -71,6 +75,7 @@ impl TableState {
         if self.claims.contains_key(&ino) {
             return true;
         }
+        // Decide as for an earlier `fcntl` request that is still recorded. Only the first one goes by the file's name.
         let mut entries = self.entries.get(&ino).into_iter().flatten();
         match entries.find(|entry| matches!(entry.requester.owner, LockOwner::Posix(_))) {
             Some(earlier) => earlier.is_claimed,
@@ -83,6 +88,7 @@ impl TableState {
         if entries.any(|entry| matches!(entry.requester.owner, LockOwner::Posix(_)) && entry.is_active()) {
             return None;
         }
-        self.claims.remove(&ino).map(|_| CLAIMANT)
+        let removed = self.claims.remove(&ino);
+        removed.is_some().then_some(CLAIMANT)
     }
 }

@@ -1,14 +1,16 @@
-//! Recognizes the files that need a [claim](super::claims).
+//! Recognizes the files that need a [claim](super::claims). Such an *index* is a file that the processes of a database
+//! share as mapped memory, such as `app.db-shm` of SQLite, or `lock.mdb` of LMDB.
 //!
 //! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
-//! it does right before an open. Other programs use names like those of LMDB, so there the first lock must fit too.
+//! it does right before an open. Other programs use names like those of LMDB. So such a file is only a candidate, until
+//! a program locks it as LMDB does.
 //!
-//! LMDB tries an exclusive lock on the first byte. With it, LMDB builds the index anew. Without it, LMDB waits for a shared
-//! lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is another mount, whose machine
-//! may end without writing the index.
+//! LMDB first tries an exclusive lock on the first byte. If it gets that lock, it builds the index anew. Otherwise it
+//! waits for a shared lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is
+//! another mount, whose machine may end without writing the index.
 //!
-//! Before Linux 6.6, the kernel refuses a shared mapping of a file that is open for direct IO. There SQLite's index uses
-//! the page cache instead. That would not help LMDB, which also maps its data, and writes that data with `pwrite`.
+//! Before Linux 6.6, the kernel refuses a shared mapping of a file that is open for direct IO. There SQLite's index
+//! uses the page cache instead. That would not help LMDB, which also maps its data, and writes that data with `pwrite`.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};
@@ -22,6 +24,7 @@ const INDEX_SUFFIX: &[u8] = b"-shm";
 /// LMDB's index in the directory of a database, and the suffix for a database that is one file.
 const LMDB_NAME: &[u8] = b"lock.mdb";
 const LMDB_SUFFIX: &[u8] = b"-lock";
+/// The range that LMDB locks when it opens a database: the first byte.
 pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
 /// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
 const RECENT_MAX: usize = 32_768;
@@ -32,12 +35,13 @@ pub struct Indexes {
     recognized: Mutex<RecentInodes>,
     /// Files with a name that LMDB uses.
     candidates: Mutex<RecentInodes>,
-    /// The handles whose exclusive lock on an index of LMDB has just failed because of another mount.
+    /// By inode and handle: an exclusive lock on an index of LMDB has just failed because of another mount.
     lmdb_conflicts: Mutex<Expiring<(Ino, u64), ()>>,
     /// The kernel refuses a shared mapping of a file that is open for direct IO.
     maps_only_cached_files: AtomicBool,
 }
 
+/// A bounded set of inodes. When the newer half is full, it replaces the older half.
 #[derive(Default)]
 struct RecentInodes {
     newer: HashSet<Ino>,
@@ -58,6 +62,7 @@ impl RecentInodes {
 }
 
 impl Indexes {
+    /// The kernel has found this inode under this name.
     pub fn record(&self, ino: Ino, name: &[u8]) {
         if name.ends_with(INDEX_SUFFIX) {
             self.recognize(ino);

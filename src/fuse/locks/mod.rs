@@ -1,8 +1,16 @@
 //! The locks of this mount: which owner holds or requests locks on which inode, and through which handle.
 //!
-//! A request is counted from before it is sent until its outcome is known. So under one mutex, a close can decide which
-//! locks must be released. A refused request leaves no trace: its handle is as if it had never requested a lock. A lock
-//! whose outcome is unknown counts as held.
+//! The cluster grants the locks, but a close must end them, and only the mount sees a close. For example, a program
+//! calls `flock`, and later closes the file without an unlock. The mount finds the lock here by the file's handle, and
+//! sends the release. [`operations::locks`](crate::operations::locks) sends the commands; this module keeps the
+//! records.
+//!
+//! Invariants:
+//!
+//! * A request is counted from before it is sent until its outcome is known. So under one mutex, a close can decide
+//!   which locks must be released.
+//! * A refused request leaves no trace: its handle is as if it had never requested a lock.
+//! * A lock whose outcome is unknown counts as held.
 //!
 //! | module | contents |
 //! |---|---|
@@ -29,23 +37,32 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
-/// After so many refusals in a row, a lock counts as *polled*: its holder seems to keep it.
+/// After so many refusals in a row, a lock counts as *polled*: a program keeps trying it, and its holder seems to keep
+/// it. Each further try begins with a query, because a refused command would cost an entry in the log.
 const POLLED_AFTER_REFUSALS: u32 = 10;
-/// The same once a refused lock was found free. Such a lock changes hands, and a poller that asks first would starve.
+/// That number for a refused lock that was later found free. Such a lock changes hands, and a program whose tries begin
+/// with a query would starve.
 const POLLED_AGAIN_AFTER_REFUSALS: u32 = 10_000;
 /// With more refused locks than this, their counts begin again.
 const REFUSED_LOCKS_MAX: usize = 10_000;
 
-type WantedLock = (Ino, LockRange, LockMode);
+/// A lock that a program tries to get without waiting.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WantedLock {
+    pub ino: Ino,
+    pub range: LockRange,
+    pub mode: LockMode,
+}
 
 #[derive(Default)]
 pub struct LockTable {
     state: Mutex<TableState>,
+    /// Notified when a release has ended.
     release_notify: Notify,
+    /// See [`LockTable::cancels`].
     cancels: AtomicU64,
     indexes: Indexes,
-    /// The locks of programs on claimed files, and the session of those claims.
-    claimed: Mutex<(SessionId, Locks)>,
+    claimed: Mutex<ClaimedLocks>,
     /// For each lock that was refused: after how many further refusals it counts as polled.
     refusals_left: Mutex<BTreeMap<WantedLock, u32>>,
 }
@@ -59,6 +76,14 @@ struct TableState {
     grants: u64,
     /// The inodes that this mount has claimed, and in which session. `None`: the outcome of the claim is unknown.
     claims: HashMap<Ino, Option<SessionId>>,
+}
+
+/// The locks of this mount's programs on [claimed](claims) files.
+#[derive(Default)]
+struct ClaimedLocks {
+    /// The session of the claims.
+    session: SessionId,
+    locks: Locks,
 }
 
 /// Identifies who requests locks on an inode.
@@ -78,7 +103,7 @@ struct LockEntry {
     /// The number of pending requests whose caller was killed. What they get must be released.
     abandoned: usize,
     granted: GrantedRanges,
-    /// The mount keeps these locks, under its claim.
+    /// The mount keeps these locks itself, under its [claim](claims) of the file.
     is_claimed: bool,
 }
 
@@ -100,8 +125,11 @@ impl LockTable {
         *left = left.saturating_sub(1);
     }
 
+    /// The lock was granted, or a query has found it free.
     pub(crate) fn note_free(&self, lock: WantedLock) {
-        self.refusals_left.lock().entry(lock).and_modify(|left| *left = POLLED_AGAIN_AFTER_REFUSALS);
+        if let Some(left) = self.refusals_left.lock().get_mut(&lock) {
+            *left = POLLED_AGAIN_AFTER_REFUSALS;
+        }
     }
 
     /// The session in which locks were taken through this handle.
@@ -116,7 +144,7 @@ impl LockTable {
         self.state.lock().entry(ino, requester).is_some_and(|entry| entry.granted.is_any())
     }
 
-    /// The same for an owner, through any handle.
+    /// As [`LockTable::holds`], for an owner, through any handle.
     pub fn is_held_by(&self, ino: Ino, owner: LockOwner) -> bool {
         let is_own = |entry: &LockEntry| entry.requester.owner == owner && entry.granted.is_any();
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(is_own))

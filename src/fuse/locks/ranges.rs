@@ -34,16 +34,19 @@ impl GrantedRanges {
         self.limit();
     }
 
+    /// Remove this range from the grants with numbers up to `up_to`. Later grants may have overtaken the unlock, and
+    /// stay.
     pub fn unlocked(&mut self, range: LockRange, up_to: u64) {
         let (older, mut left): (Vec<LockGrant>, Vec<LockGrant>) =
             self.0.iter().partition(|grant| grant.number <= up_to);
         for grant in older {
-            left.extend(outside(grant.range, range).map(|range| LockGrant { range, ..grant }));
+            left.extend(outside(grant.range, range).map(|part| LockGrant { range: part, ..grant }));
         }
         self.0 = left;
         self.limit();
     }
 
+    /// Replace too many ranges by one that covers the whole file.
     fn limit(&mut self) {
         if self.0.len() > RANGES_MAX {
             let number = self.0.iter().map(|grant| grant.number).max().unwrap_or_default();

@@ -1,6 +1,10 @@
 //! Which locks a close ends, and the releases that are in progress.
+//!
+//! The kernel reports a close twice: with `flush` for each descriptor, and with `release` when the last descriptor of
+//! an open file, or *handle*, is closed. The cluster gets the release of the locks in the background. Until it has
+//! confirmed that, new lock requests on the inode wait, so that they do not conflict with the locks of the closed file.
 
-use super::{LockEntry, LockTable, Requester, TableState};
+use super::{LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner};
 
 impl LockTable {
@@ -20,30 +24,45 @@ impl LockTable {
     /// The mount has ended. Returns all owners.
     pub fn all_released(&self) -> Vec<(Ino, LockOwner)> {
         let inodes: Vec<Ino> = self.state.lock().entries.keys().copied().collect();
-        let owners = |ino| self.take_owners(ino, |_| true, |_| false).into_iter().map(move |owner| (ino, owner));
-        inodes.into_iter().flat_map(owners).collect()
+        let mut all = Vec::new();
+        for ino in inodes {
+            for owner in self.take_owners(ino, |_| true, |_| false) {
+                all.push((ino, owner));
+            }
+        }
+        all
     }
 
-    /// Remove the grants of the `chosen` requesters. Returns their owners without duplicates, except those that `users`
-    /// hold or request locks for. If no program needs the claim any more, the claimant is among them. The release of
-    /// the returned owners counts as in progress. Pending requests stay counted, because they may be granted later.
+    /// Remove the grants of each requester that `is_closed`, and return their owners without duplicates. The release of
+    /// these owners counts as in progress.
+    ///
+    /// An owner is left out if it still holds or requests a lock as a requester that `stays_open`. If no program needs
+    /// the claim any more, the claimant is returned too. Pending requests stay counted, because they may be granted
+    /// later.
     fn take_owners(
         &self,
         ino: Ino,
-        chosen: impl Fn(&Requester) -> bool,
-        users: impl Fn(&Requester) -> bool,
+        is_closed: impl Fn(&Requester) -> bool,
+        stays_open: impl Fn(&Requester) -> bool,
     ) -> Vec<LockOwner> {
         let mut state = self.state.lock();
-        let mut entries: Vec<&mut LockEntry> = state.entries.get_mut(&ino).into_iter().flatten().collect();
-        let held =
-            entries.iter_mut().filter_map(|e| (chosen(&e.requester) && e.granted.take()).then_some(e.requester.owner));
-        let mut owners: Vec<LockOwner> = held.collect();
-        let is_used = |owner: &LockOwner| {
-            entries.iter().any(|e| e.requester.owner == *owner && users(&e.requester) && e.is_active())
+        let entries = state.entries.get_mut(&ino).map(Vec::as_mut_slice).unwrap_or_default();
+        let mut owners = Vec::new();
+        for entry in entries.iter_mut().filter(|entry| is_closed(&entry.requester)) {
+            let had_grants = entry.granted.take();
+            if had_grants {
+                owners.push(entry.requester.owner);
+            }
+        }
+
+        let is_in_use = |owner: &LockOwner| {
+            let mut of_owner = entries.iter().filter(|entry| entry.requester.owner == *owner);
+            of_owner.any(|entry| stays_open(&entry.requester) && entry.is_active())
         };
-        owners.retain(|owner| !is_used(owner));
+        owners.retain(|owner| !is_in_use(owner));
         owners.sort_unstable();
         owners.dedup();
+
         owners.extend(state.take_unused_claim(ino));
         state.release_started(ino, owners.len());
         state.remove_idle(ino);

@@ -1,4 +1,7 @@
 //! A request for a lock, from before it is sent until its outcome is known.
+//!
+//! [`LockTable::begin`] counts a request, and [`LockTable::end`] records what it got. If the caller is killed in
+//! between, the request is *abandoned*. The cluster may still grant it, and the mount must then release that lock.
 
 use super::ranges::{GrantedRanges, LockGrant};
 use super::{LockEntry, LockTable, Requester, TableState};
@@ -26,16 +29,23 @@ impl LockTable {
         if state.releasing.contains_key(&ino) {
             return Begin::Releasing;
         }
+
         let entries = state.entries.entry(ino).or_default();
-        let has_lapsed = |r: Requester| r.handle == requester.handle && r.session != requester.session;
+        let has_lapsed = |other: Requester| other.handle == requester.handle && other.session != requester.session;
         if entries.iter().any(|entry| entry.granted.is_any() && has_lapsed(entry.requester)) {
             return Begin::Lapsed;
         }
-        let is_closed = |r: Requester| r.owner == requester.owner && r.handle != requester.handle;
-        if matches!(requester.owner, LockOwner::Flock(_)) && state.take_granted(ino, is_closed) {
-            state.release_started(ino, 1);
-            return Begin::Reused;
+
+        // The owner of an `flock` is one open file. So the same owner with another handle is a file that was closed.
+        if matches!(requester.owner, LockOwner::Flock(_)) {
+            let is_closed = |other: Requester| other.owner == requester.owner && other.handle != requester.handle;
+            let had_grants = state.take_granted(ino, is_closed);
+            if had_grants {
+                state.release_started(ino, 1);
+                return Begin::Reused;
+            }
         }
+
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -70,7 +80,8 @@ impl LockTable {
     /// file.
     pub fn must_release(&self, ino: Ino, requester: Requester, range: LockRange) -> bool {
         let mut state = self.state.lock();
-        let mut own = state.entries.get(&ino).into_iter().flatten().filter(|e| e.requester.owner == requester.owner);
+        let entries = state.entries.get(&ino).into_iter().flatten();
+        let mut own = entries.filter(|entry| entry.requester.owner == requester.owner);
         let is_in_use = own.any(|entry| entry.granted.is_any() || entry.pending > entry.abandoned);
         if is_in_use {
             state.abandoned_ended(ino, requester, Some(range));
@@ -92,7 +103,9 @@ impl LockTable {
     pub fn unlocked(&self, ino: Ino, owner: LockOwner, range: LockRange, up_to: u64) {
         let mut state = self.state.lock();
         let entries = state.entries.get_mut(&ino).into_iter().flatten();
-        entries.filter(|entry| entry.requester.owner == owner).for_each(|entry| entry.granted.unlocked(range, up_to));
+        for entry in entries.filter(|entry| entry.requester.owner == owner) {
+            entry.granted.unlocked(range, up_to);
+        }
         state.remove_idle(ino);
     }
 
@@ -111,11 +124,15 @@ impl LockTable {
 
 impl TableState {
     fn end(&mut self, ino: Ino, requester: Requester, granted: Option<LockRange>) {
-        self.grants += u64::from(granted.is_some());
+        if granted.is_some() {
+            self.grants += 1;
+        }
         let number = self.grants;
         if let Some(entry) = self.entry(ino, requester) {
             entry.pending = entry.pending.saturating_sub(1);
-            granted.into_iter().for_each(|range| entry.granted.add(LockGrant { number, range }));
+            if let Some(range) = granted {
+                entry.granted.add(LockGrant { number, range });
+            }
         }
         self.remove_idle(ino);
     }
@@ -130,8 +147,11 @@ impl TableState {
     /// Remove the grants of the chosen requesters. Returns whether there were any.
     fn take_granted(&mut self, ino: Ino, chosen: impl Fn(Requester) -> bool) -> bool {
         let entries = self.entries.get_mut(&ino).into_iter().flatten().filter(|entry| chosen(entry.requester));
-        let held = entries.filter_map(|entry| entry.granted.take().then_some(())).count();
+        let mut had_grants = false;
+        for entry in entries {
+            had_grants |= entry.granted.take();
+        }
         self.remove_idle(ino);
-        held > 0
+        had_grants
     }
 }

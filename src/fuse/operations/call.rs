@@ -12,7 +12,7 @@ use keelfs_proxy::{Failure, Freshness, Proxy};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// One request.
+/// One request of the kernel: who has sent it, and until when it may wait for the cluster.
 #[derive(Clone)]
 pub struct Call {
     pub mounted: Arc<Mounted>,
@@ -24,17 +24,21 @@ pub struct Call {
 }
 
 impl Call {
+    /// The inode of a number that the kernel has sent.
     pub fn ino(&self, number: INodeNo) -> Ino {
         self.mounted.ino(number)
     }
 
-    /// The same. If this is the root of a mount of a subdirectory, it is [looked up](crate::mount::root) again.
+    /// As [`Call::ino`]. But the root of a mount of a subdirectory is [looked up](crate::mount::root) again, because
+    /// another directory may be at its path by now.
     pub async fn current_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
-        let (root, mut at) = (&self.mounted.root, Ino::ROOT);
+        let root = &self.mounted.root;
         if number != INodeNo::ROOT || root.path.is_empty() {
             return Ok(self.ino(number));
         }
+
         let path = || root.path.iter().map(|name| format!("/{}", name.as_bytes().escape_ascii())).collect::<String>();
+        let mut at = Ino::ROOT;
         for name in &root.path {
             match self.ask(ask::lookup(at, name.clone())).await {
                 Ok(found) if found.kind == FileKind::Directory => at = found.ino,
@@ -49,7 +53,9 @@ impl Call {
                 }
             }
         }
-        if root.set(at) {
+
+        let is_replaced = root.set(at);
+        if is_replaced {
             tracing::warn!("the mounted directory {} was replaced: the mount shows the new one", path());
         }
         Ok(at)
@@ -86,7 +92,8 @@ impl Call {
         typed(self.query(ask.query).await?)
     }
 
-    /// The numbers in the query and in the answer are those that the kernel knows.
+    /// As [`Call::ask`], with an untyped answer. The inode numbers in the query and in the answer are those that the
+    /// kernel knows, which [differ](crate::files::alias) from the cluster's in `.snapshots`.
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
         match query.inode().and_then(|ino| self.handles().alias(ino)) {
             Some(alias) => Box::pin(self.query_alias(alias, query)).await,
@@ -94,6 +101,7 @@ impl Call {
         }
     }
 
+    /// As [`Call::query`], with the cluster's inode numbers.
     pub(super) async fn query_proxy(&self, query: Query) -> Result<Answer, Errno> {
         match self.cached(&query) {
             Some(answer) => answer,
@@ -137,7 +145,7 @@ impl Call {
     }
 }
 
-/// What an answer or a reply contains.
+/// Extract the value that the caller expects from an answer or a reply.
 pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Errno> {
     ask::typed(result).map_err(|failure| of_failure(&failure, CallKind::Query))
 }

@@ -1,23 +1,36 @@
-//! Keeps the kernel's copy of an inode current.
+//! Keeps the kernel's copy of an inode's attributes current, by preparing the kernel for each reply.
 //!
-//! `stat` usually returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and
-//! `copy_file_range` use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since
-//! the request began: a write, an unlink, a notification, or another reply, even an older one. docs/kernel.md has the
-//! facts with their sources, and `kernel_cache/inode/tests` searches a model of them. So the mount does not
-//! rely on replies alone:
+//! `stat` usually returns what the mount replies. But permission checks, `SEEK_END`, `link`, page faults, `sendfile`
+//! and `copy_file_range` use a *copy* of the attributes that the kernel keeps. A reply updates that copy only when its
+//! thread, the *caller*, next runs. And the kernel *discards* the reply if anything has updated the copy since the
+//! request began: a write, an unlink, a *notification* (a message that the mount sends without a request), or another
+//! reply, even an older one. So a right reply is not enough:
 //!
-//! | what has changed | how the kernel learns it |
-//! |---|---|
-//! | the content | a notification drops the pages. Nothing raises the size until their [readers](crate::kernel_cache::readers) have let go |
-//! | an open file has grown | a notification raises the size, and discards the replies with a smaller one |
-//! | a file grows while this mount extends it by a truncation or an allocation | the same notification, even for a closed file, because `stat` may then be limited to the copy's size |
-//! | a file has shrunk before `SEEK_END` or a read of pages | the [refresher](crate::kernel_cache::refresher) asks until the kernel has taken the size |
-//! | mode, owner, links, otherwise a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
-//! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
-//! | a file grows while this mount changes its attributes | the reply to that change sets the size, however old. Replies with a larger one wait until it is processed |
+//! 1. Thread A gets a reply with the size 100, but does not run yet.
+//! 2. Another machine extends the file to 200 bytes.
+//! 3. Thread B calls `lseek(SEEK_END)`. The kernel asks for the attributes, and the mount replies with 200.
+//! 4. A runs, and its reply updates the copy. So the kernel discards the reply to B, and `lseek` returns 100.
 //!
-//! The last three rows rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed its
-//! reply. So the mount [checks permissions again](super::permissions) where they have changed.
+//! To prevent that, the mount raises the size with a notification before it replies in step 3. A [`KernelInode`]
+//! records what the kernel may have, and decides what is needed. This file sends the notifications, and waits:
+//!
+//! * **The content has changed.** A notification drops the cached pages. Nothing raises the size until their
+//!   [readers](crate::kernel_cache::readers) are done with them.
+//! * **An open file has grown.** A notification raises the size, and discards the replies with a smaller one. While
+//!   this mount extends a file by a truncation or an allocation, that is done even for a closed file, because `stat`
+//!   may then show at most the size in the copy.
+//! * **A file has shrunk.** No notification lowers a size. Before `SEEK_END` or a read of pages, the
+//!   [refresher](crate::kernel_cache::refresher) asks for the attributes until the kernel has accepted a reply.
+//! * **The mode, owner or link count has changed**, or the size has shrunk before another call. Only the reply can
+//!   bring that, so it is *protected*: notifications and the replies to writes wait until it is processed.
+//! * **This mount removes one of several links.** The kernel then lowers the link count itself. Replies wait until it
+//!   has done so, or the link would be subtracted twice.
+//! * **A file grows while this mount changes its attributes.** The reply to that change is *unconditional*: the kernel
+//!   never discards it, however old its size is. So replies with a larger size wait until it is processed.
+//!
+//! The last three waits rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed
+//! its reply. So the mount also [checks permissions again](super::permissions) where they have changed. docs/kernel.md
+//! has the facts with their sources, and `kernel_cache/inode/tests` searches a model of them.
 //!
 //! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs
 //! until `umount -f`. So they are sent when no page is being read, if possible.
@@ -25,6 +38,7 @@
 use super::call::Call;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
 use crate::kernel_cache::inodes::ResizeGuard;
+use crate::kernel_cache::refresher::FileDescriptors;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use crate::mounted::Mounted;
 use fuser::Errno;
@@ -36,8 +50,8 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 /// How long reads into pages are awaited before a notification is sent nevertheless.
 const PAGE_READS_TIME: Duration = Duration::from_millis(100);
-/// How long a truncation waits for a notification that raises the size. One that takes longer has done so, and waits
-/// for a page.
+/// How long a truncation waits for a notification that raises the size. A notification that takes longer has raised the
+/// size already, and only waits for a page.
 const EXTEND_TIME: Duration = Duration::from_millis(200);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a reply or a notification waits for protected replies.
@@ -46,52 +60,61 @@ const PROTECTED_WAIT_TIME: Duration = PROCESS_TIME.saturating_mul(3);
 /// While this exists, no other request updates the kernel's copy of the inode.
 type UpdateGuard = OwnedMutexGuard<()>;
 
+/// A reply with attributes that is recorded, and what must happen before it is sent.
+struct PlannedReply {
+    attributes: Attributes,
+    /// The notification to send first.
+    update: Option<Update>,
+    /// The reply must wait until then, for other threads to process their replies.
+    not_before: Option<Instant>,
+}
+
 impl Call {
     pub fn caller(&self) -> Caller {
         Caller { tid: self.tid, arrived: self.arrived }
     }
 
-    /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
+    /// Prepare the kernel for a reply with the attributes that this request has `found`. Returns the attributes to
+    /// reply with, which may be newer.
     pub async fn prepare_reply(&self, found: Attributes, purpose: Purpose) -> Attributes {
-        let (inodes, caller, is_open) = (self.inodes(), self.caller(), self.is_open(&found));
-        let (lock, update) =
-            inodes.learn(&found, |it| (it.lock.clone(), it.update_before_reply(caller, is_open, purpose)));
-        if update.is_some() {
+        let inodes = self.inodes();
+        let caller = self.caller();
+        let is_open = self.is_open(&found);
+
+        // A notification would make the kernel discard the protected replies to other threads, so they go first.
+        let (lock, needs_update) = inodes.learn(&found, |inode| {
+            let needs_update = inode.update_before_reply(caller, is_open, purpose).is_some();
+            (inode.lock.clone(), needs_update)
+        });
+        if needs_update {
             self.wait_for_protected(found.ino).await;
         }
-        let prepare = |inode: &mut KernelInode| {
-            if inode.would_lose_growth(caller) {
-                return None;
+
+        // Decide again under the lock, because other requests may have updated the kernel meanwhile.
+        let (guard, planned) = loop {
+            let guard = lock.clone().lock_owned().await;
+            if let Some(planned) = inodes.learn(&found, |inode| plan_reply(inode, caller, is_open, purpose)) {
+                break (guard, planned);
             }
-            if is_open {
-                inode.pages.readers.note(caller.tid, Instant::now());
-            }
-            let update = inode.update_before_reply(caller, is_open, purpose);
-            update.inspect(|update| inode.note_update(*update, caller));
-            Some((
-                inode.newest,
-                update,
-                inode.note_reply(caller, update.is_some()).max(inode.replies.unlinking.until(caller)),
-            ))
-        };
-        let (lock, (newest, update, until)) = loop {
-            match (lock.clone().lock_owned().await, inodes.learn(&found, prepare)) {
-                (lock, Some(prepared)) => break (lock, prepared),
-                (lock, None) => drop(lock),
-            }
+            drop(guard);
             sleep(POLL_PAUSE).await;
         };
-        self.send_update(found.ino, update, lock).await;
-        if let Some(until) = until {
-            sleep_until(until.into()).await;
+
+        self.send_update(found.ino, planned.update, guard).await;
+        if let Some(time) = planned.not_before {
+            sleep_until(time.into()).await;
         }
-        newest
+        planned.attributes
     }
 
-    /// Bring the kernel the size of a file that has shrunk, and that the caller has open. If that fails, only the reply
-    /// to the caller can.
+    /// Have the refresher lower the kernel's size of a file that has shrunk, and that the caller has open. If the
+    /// refresher fails, only the reply to the caller can lower the size.
     pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
-        let (inodes, caller, mounted) = (self.inodes(), self.caller(), self.mounted.clone());
+        let inodes = self.inodes();
+        let caller = self.caller();
+
+        // The refresher reaches the file through a descriptor of the caller.
+        let mounted = self.mounted.clone();
         let find = move || mounted.kernel.refresher()?.find(caller.tid, ino);
         let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else {
             let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
@@ -99,6 +122,8 @@ impl Call {
             self.mounted.warnings.warn("descriptors", message);
             return Ok(());
         };
+
+        // Wait for the replies to other threads that could undo the refresh, or that the refresh would discard.
         while inodes.with(ino, |inode| inode.would_lose_shrinking(caller)) == Some(true) {
             sleep(POLL_PAUSE).await;
         }
@@ -107,22 +132,20 @@ impl Call {
         if let Some(until) = until.flatten() {
             sleep_until(until.into()).await;
         }
-        // The kernel takes the refresher's reply also after a later change of this mount, so it must contain that.
+
+        // Read the attributes only now. The kernel accepts the refresher's reply even after a change that this mount
+        // has made during the waits, so the reply must contain that change.
         let found = self.attributes(ino).await?;
-        let begun = inodes.learn(&found, |inode| inode.may_seem_longer().then(|| inode.begin_refresh()));
+        // Nothing is left to do if the kernel has got the size meanwhile.
+        let begun =
+            inodes.learn(&found, |inode| if inode.may_seem_longer() { Some(inode.begin_refresh()) } else { None });
         let Some(drops_pages) = begun else { return Ok(()) };
-        let refresh = move |mounted: &Mounted| {
-            if drops_pages {
-                mounted.kernel.notifier().drop_pages(ino, 0);
-            }
-            let is_taken = mounted.kernel.refresher().is_some_and(|refresher| refresher.refresh(file, LATE_TIME));
-            mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_taken, caller));
-        };
-        self.run_blocking_update(ino, lock, refresh).await;
+        self.run_blocking_update(ino, lock, move |mounted| refresh(mounted, ino, file, drops_pages, caller)).await;
         Ok(())
     }
 
-    /// This request gives the file at least this size. Keep the result until the reply, and call this before any wait.
+    /// Record that this request may extend the file to `size`; 0 if it cannot. Call this before any wait, and keep the
+    /// result until the reply.
     pub fn begin_resize(&self, ino: Ino, size: u64) -> Option<ResizeGuard> {
         if size == 0 {
             return None;
@@ -130,12 +153,14 @@ impl Call {
         Some(self.mounted.kernel.inodes().begin_resize(ino, self.tid))
     }
 
-    /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this
-    /// size.
+    /// Prepare the kernel for the reply to a write, an allocation or a copy. With that reply, the kernel raises its
+    /// size of the file to at least `size`. `changed`: the new attributes, if the cluster has returned them.
     pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
         let Some(lock) = self.lock_after_protected(ino).await else { return };
         let update = self.inodes().with(ino, |inode| {
-            changed.inspect(|changed| inode.learn(changed));
+            if let Some(changed) = changed {
+                inode.learn(changed);
+            }
             inode.note_write_end(size);
             let update = inode.update_before_growth(size);
             inode.note_change(size, self.caller());
@@ -144,8 +169,9 @@ impl Call {
         self.send_update(ino, update.flatten(), lock).await;
     }
 
-    /// The same for a write through the page cache. The kernel may keep a page locked until the reply, so a
-    /// notification would never end. For the same reason, this does not wait for the lock of the updates.
+    /// As [`Call::after_change`], for a write through the page cache. The kernel may keep a page locked until the
+    /// reply, so a notification would never end. So this sends none, and does not wait for the lock of the updates
+    /// either.
     pub(super) async fn after_write_through_pages(&self, written: &Attributes, end: u64) {
         self.wait_for_protected(written.ino).await;
         self.inodes().with(written.ino, |inode| {
@@ -155,58 +181,76 @@ impl Call {
         });
     }
 
-    /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns the
-    /// attributes to reply with. `time`: how long the thread is given to process the reply.
+    /// Prepare the kernel for the unconditional reply to a change of attributes. Returns the attributes to reply with.
+    /// `time`: how long the thread is given to process the reply.
     pub async fn before_unconditional_reply(&self, found: Attributes, time: Duration) -> Attributes {
-        let (inodes, caller, is_open) = (self.inodes(), self.caller(), self.is_open(&found));
+        let inodes = self.inodes();
+        let caller = self.caller();
+        let is_open = self.is_open(&found);
+
         let lock = inodes.learn(&found, |inode| inode.lock.clone());
         self.wait_for_protected(found.ino).await;
-        let lock = lock.lock_owned().await;
-        let (newest, update) =
-            inodes.learn(&found, |inode| (inode.newest, inode.prepare_unconditional(&found, caller, is_open)));
-        self.send_update(found.ino, update, lock).await;
+        let guard = lock.lock_owned().await;
+        let (newest, update) = inodes.learn(&found, |inode| {
+            let update = inode.prepare_unconditional(&found, caller, is_open);
+            (inode.newest, update)
+        });
+        self.send_update(found.ino, update, guard).await;
+
+        // The thread's time begins only now, after the notification.
         inodes.with(found.ino, |inode| inode.note_unconditional(self.tid, time));
         newest
     }
 
-    /// The same for a truncation, whose reply must have its own size.
+    /// Prepare the kernel for the unconditional reply to a truncation. That reply must have the size that the
+    /// truncation has set, even if a newer one is known.
     pub async fn after_truncation(&self, changed: &Attributes) {
-        let (inodes, end) = (self.inodes(), Instant::now() + EXTEND_TIME);
-        // Not the lock: its holder may wait for pages, and the kernel writes none back during a truncation.
-        while inodes.learn(changed, |inode| inode.size.is_extending) && Instant::now() < end {
+        let inodes = self.inodes();
+        let deadline = Instant::now() + EXTEND_TIME;
+        // Wait for a notification that is raising the size. Do not take the lock of the updates for that: its holder
+        // may wait for pages, and the kernel writes none back during a truncation.
+        while inodes.learn(changed, |inode| inode.size.is_extending) && Instant::now() < deadline {
             sleep(POLL_PAUSE).await;
         }
         inodes.learn(changed, |inode| inode.note_truncation(changed, self.tid));
     }
 
-    /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. It lowers its size to
-    /// where the reply ends. `false`: the file has grown meanwhile, so the pages should be read again.
+    /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. The kernel lowers its size
+    /// to where the reply ends. `false`: the file has grown meanwhile, so the pages should be read again.
     pub async fn before_short_read(&self, ino: Ino, offset: u64, head: &Head) -> bool {
-        // The kernel takes this offset for the end, and then discards the replies in flight that contain an earlier
-        // one. So these go first: those with attributes, and then the reads of earlier pages.
+        // If the read begins beyond the end, the kernel takes its offset for the end. It then discards the replies in
+        // flight that have the real end. So those go first: the replies with attributes, then the reads of earlier
+        // pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
             let _ = timeout(PAGE_READS_TIME, self.mounted.files.overlay().page_reads_ended(ino, offset)).await;
         }
         let end = offset.max(head.size);
-        self.inodes().with(ino, |inode| inode.note_short_read(end, head.version, self.caller())) != Some(false)
+        let is_current = self.inodes().with(ino, |inode| inode.note_short_read(end, head.version, self.caller()));
+        is_current.unwrap_or(true)
     }
 
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
-        // First the lock: its holder may be writing them back.
+        // Take the lock before looking for pages, because its holder may be writing them back.
         let Some(lock) = self.lock_updates(ino).await else { return };
-        let update = self
-            .inodes()
-            .with(ino, |inode| inode.drop_pages(0).inspect(|update| inode.note_update(*update, self.caller())));
+        // The kernel writes dirty pages back before it drops them.
+        let update = self.inodes().with(ino, |inode| {
+            let update = inode.drop_pages(0)?;
+            inode.note_update(update, self.caller());
+            Some(update)
+        });
         self.send_update(ino, update.flatten(), lock).await;
-        // Older kernels write copies of pages back, and do not wait for those that were on their way already.
+
+        // Older kernels write copies of pages back, and do not wait for those that were on their way already. So queue
+        // as an append would, which waits for all earlier write-backs of the file.
         let pending = self.mounted.files.overlay().write_arrived(ino, None);
         pending.wait_in_queue().await;
     }
 
-    /// Run a change that removes a name of this inode.
+    /// Run a change that removes a name of the inode `seen`. If other names remain, the kernel lowers the link count
+    /// itself afterwards. So replies with attributes wait until it has done so.
     pub async fn unlinking<T, E>(&self, seen: &Attributes, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         if seen.kind == FileKind::Directory || seen.nlink == 1 {
             self.handles().note_removal(seen.ino);
@@ -222,12 +266,14 @@ impl Call {
         inode.kind == FileKind::File && self.handles().is_open(inode.ino)
     }
 
-    /// `None`: the kernel does not know the inode.
+    /// Take the lock of the updates of an inode. `None`: the kernel does not know the inode.
     async fn lock_updates(&self, ino: Ino) -> Option<UpdateGuard> {
-        Some(self.inodes().with(ino, |inode| inode.lock.clone())?.lock_owned().await)
+        let lock = self.inodes().with(ino, |inode| inode.lock.clone())?;
+        Some(lock.lock_owned().await)
     }
 
-    /// The same, when no reply is protected: not even that of the request which had the lock before.
+    /// As [`Call::lock_updates`], after the protected replies are processed. The request that had the lock before may
+    /// have added such a reply, so this waits a second time if necessary.
     async fn lock_after_protected(&self, ino: Ino) -> Option<UpdateGuard> {
         self.wait_for_protected(ino).await;
         let lock = self.lock_updates(ino).await?;
@@ -239,11 +285,13 @@ impl Call {
         self.lock_updates(ino).await
     }
 
-    /// Wait until the kernel has processed the replies that it must not discard.
+    /// Wait until the kernel has processed the replies that it must not discard, for [`PROTECTED_WAIT_TIME`] at most.
     async fn wait_for_protected(&self, ino: Ino) {
-        let end = Instant::now() + PROTECTED_WAIT_TIME;
-        while let Some(until) = self.protected_until(ino).filter(|_| end > Instant::now()) {
-            sleep_until(until.min(end).into()).await;
+        let deadline = Instant::now() + PROTECTED_WAIT_TIME;
+        while let Some(until) = self.protected_until(ino)
+            && Instant::now() < deadline
+        {
+            sleep_until(until.min(deadline).into()).await;
         }
     }
 
@@ -252,35 +300,15 @@ impl Call {
         until.filter(|until| *until > Instant::now())
     }
 
+    /// Send the notifications of an update, if there is one, and then release the lock.
     async fn send_update(&self, ino: Ino, update: Option<Update>, lock: UpdateGuard) {
-        let Some(Update { drop_from, awaits_readers, discards, extend_to }) = update else { return };
+        let Some(update) = update else { return };
         let caller = self.caller();
-        let send = move |mounted: &Mounted| {
-            match drop_from {
-                Some(offset) => mounted.kernel.notifier().drop_pages(ino, offset),
-                None if discards => _ = mounted.kernel.notifier().drop_attributes(ino),
-                None => {}
-            }
-            if awaits_readers {
-                let readers = mounted.kernel.inodes().with(ino, |inode| inode.pages.readers.take_others(caller.tid));
-                readers.unwrap_or_default().wait();
-            }
-            // The file may have been truncated meanwhile.
-            let size = mounted.kernel.inodes().with(ino, |inode| {
-                inode.size.is_extending = extend_to.is_some();
-                extend_to.unwrap_or(0).min(inode.newest.size)
-            });
-            size.filter(|size| *size > 0).inspect(|size| mounted.kernel.notifier().extend(ino, *size));
-            mounted.kernel.inodes().with(ino, |inode| {
-                inode.size.is_extending = false;
-                inode.note_change(size.unwrap_or(0), caller);
-            });
-        };
-        self.run_blocking_update(ino, lock, send).await;
+        self.run_blocking_update(ino, lock, move |mounted| notify(mounted, ino, update, caller)).await;
     }
 
-    /// Run an update of the kernel that may wait for pages. It is already recorded, so it has a task of its own: this
-    /// one ends if its caller is killed.
+    /// Run an update of the kernel that may wait for pages, and then release the lock. The update is already recorded,
+    /// so it must happen. It gets a task of its own, because the task of a request ends if its caller is killed.
     async fn run_blocking_update(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
@@ -294,4 +322,67 @@ impl Call {
         // An error means that the mount is ending.
         let _ = sent.await;
     }
+}
+
+/// Decide what must precede a reply with the newest attributes, and record the reply. `None`: it must wait, because an
+/// unconditional reply to another thread could still bring a smaller size back.
+fn plan_reply(inode: &mut KernelInode, caller: Caller, is_open: bool, purpose: Purpose) -> Option<PlannedReply> {
+    if inode.would_lose_growth(caller) {
+        return None;
+    }
+    // After its reply, the caller may read cached pages.
+    if is_open {
+        inode.pages.readers.note(caller.tid, Instant::now());
+    }
+
+    let update = inode.update_before_reply(caller, is_open, purpose);
+    if let Some(update) = update {
+        inode.note_update(update, caller);
+    }
+    let delay_until = inode.note_reply(caller, update.is_some());
+    let unlinks_until = inode.replies.unlinking.until(caller);
+    Some(PlannedReply { attributes: inode.newest, update, not_before: delay_until.max(unlinks_until) })
+}
+
+/// Send the notifications of an update. Blocks.
+fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
+    let notifier = mounted.kernel.notifier();
+    let inodes = mounted.kernel.inodes();
+
+    // Either notification makes the kernel discard the replies in flight.
+    if let Some(offset) = update.drop_from {
+        notifier.drop_pages(ino, offset);
+    } else if update.discards {
+        notifier.drop_attributes(ino);
+    }
+    if update.awaits_readers {
+        let readers = inodes.with(ino, |inode| inode.pages.readers.take_others(caller.tid));
+        readers.unwrap_or_default().wait();
+    }
+
+    // Raise the size, but not beyond the newest one: the file may have been truncated meanwhile.
+    let size = inodes.with(ino, |inode| {
+        inode.size.is_extending = update.extend_to.is_some();
+        update.extend_to.unwrap_or(0).min(inode.newest.size)
+    });
+    let size = size.unwrap_or(0);
+    if size > 0 {
+        notifier.extend(ino, size);
+    }
+    inodes.with(ino, |inode| {
+        inode.size.is_extending = false;
+        inode.note_change(size, caller);
+    });
+}
+
+/// Run a refresh that [`KernelInode::begin_refresh`] has begun, and record its outcome. Blocks.
+fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, drops_pages: bool, caller: Caller) {
+    if drops_pages {
+        mounted.kernel.notifier().drop_pages(ino, 0);
+    }
+    let is_taken = match mounted.kernel.refresher() {
+        Some(refresher) => refresher.refresh(file, LATE_TIME),
+        None => false,
+    };
+    mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_taken, caller));
 }

@@ -9,9 +9,12 @@
 //! * A write with `O_APPEND` becomes an `Append` command, whose offset is determined when it is applied. The offset
 //!   that the kernel sends is only the size that this mount last saw, and another mount may have appended since.
 //! * Pages of a shared mapping are never appended, whatever handle the kernel writes them back with.
+//!
+//! A *handle* is the number that the mount gives the kernel for an open file. Its high bits say how the file was
+//! opened.
 
 use super::call::{Call, typed};
-use super::fencing::PagesError;
+use super::fencing::{OpenHandle, PagesError};
 use crate::abi::errno::{CallKind, NOT_APPLIED, of_failure};
 use crate::abi::translate;
 use crate::fencing::open_files::Mapper;
@@ -33,7 +36,7 @@ use std::time::{Duration, Instant};
 /// This bit of a handle means that the kernel reads through its page cache. If the handle can write, its writes go
 /// through that cache too.
 pub const READS_PAGES: u64 = 1 << 63;
-/// This one, that it was opened with `O_SYNC` or `O_DSYNC`. The kernel says that only with a write.
+/// This bit of a handle means that it was opened with `O_SYNC` or `O_DSYNC`. The kernel says that only with a write.
 pub const SYNCS: u64 = 1 << 61;
 /// The most bytes that one copy reply can report, in whole pages.
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
@@ -44,8 +47,8 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 const STATFS_TIME: Duration = Duration::from_secs(2);
 /// How often pages are read at most, if the file grows each time before the reply is sent.
 const PAGE_READ_TRIES: u32 = 3;
-/// How long one try to write pages back may take. It needs an end: after a request with an unknown outcome, the client
-/// does not take it for an answer that a node does not know the command.
+/// How long one try to write pages back may take. Tries must be separate calls: once the outcome of a request is
+/// unknown, the client no longer reports that a node does not know the command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
@@ -106,6 +109,7 @@ impl Call {
         if page_read.is_some() {
             self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         }
+
         let failed = |failure| {
             let errno = of_failure(&failure, CallKind::Query);
             self.note_failed_handle(ino, handle, errno);
@@ -117,6 +121,9 @@ impl Call {
         if page_read.is_none() && freshness == Freshness::Linearizable {
             return self.proxy().read(file, offset, length, self.deadline).await.map_err(failed);
         }
+
+        // The kernel takes the end of a short read of pages for the end of the file. So if the file has grown
+        // meanwhile, read again.
         let mut tries = 0;
         loop {
             let read = self.proxy().read_as(file, offset, length, freshness, self.deadline).await;
@@ -124,14 +131,16 @@ impl Call {
             let Some(page_read) = &page_read else { return Ok(bytes) };
             tries += 1;
             let is_short = bytes.len() < length as usize;
-            if !is_short || self.before_short_read(ino, offset, &head).await || tries == PAGE_READ_TRIES {
+            let may_reply = if is_short { self.before_short_read(ino, offset, &head).await } else { true };
+            if may_reply || tries == PAGE_READ_TRIES {
                 page_read.completed(u64::from(length), &bytes, head.version);
                 return Ok(bytes);
             }
         }
     }
 
-    /// `handle`: the kernel is about to use the size or the pages of this open file.
+    /// The attributes of an inode, for a reply. `handle`: the kernel is about to use the size or the pages of this open
+    /// file.
     pub async fn get_attributes(&self, ino: Ino, handle: Option<u64>) -> Result<Reported, Errno> {
         let purpose = match handle {
             None => Purpose::Unknown,
@@ -142,21 +151,25 @@ impl Call {
             }
         };
         let found = self.attributes(ino).await?;
+
         if handle.is_some() && self.inodes().learn(&found, |inode| inode.may_seem_longer()) {
             // Boxed: most requests do not need this future.
             Box::pin(self.lower_size(ino)).await?;
         }
-        // The kernel ends the watches of a directory without links, and they would miss the removal of its entries.
+        // With the mount option `notify`, the watches of a removed directory must first get the removal of its entries.
+        // The kernel ends them as soon as it learns that the directory has no links.
         if found.kind == FileKind::Directory && found.nlink == 0 && !self.handles().is_removed_here(ino) {
             Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
+
         self.before_search(&found).await;
         let attributes = self.prepare_reply(found, purpose).await;
         self.note_recheck(&attributes);
         Ok(Reported { attributes, caller: self.caller() })
     }
 
-    /// `at`: where the kernel takes the data to go. `pending`: the result of [`WriteAt::register`].
+    /// Write data, and return its length. `at`: where the kernel assumes that the data goes, which may be wrong for an
+    /// append. `pending`: the result of [`WriteAt::register`].
     pub async fn write(
         &self,
         at: Position,
@@ -165,9 +178,12 @@ impl Call {
         data: Bytes,
         pending: PendingWrite,
     ) -> Result<u32, Errno> {
-        let (ino, length) = (at.ino, u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?);
+        let ino = at.ino;
+        let length = u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?;
+        // A write and a write-back of the same range must not be in flight together.
         let turn = tokio::time::timeout_at(self.deadline.into(), pending.wait_in_queue()).await;
         turn.map_err(|_| NOT_APPLIED)?;
+
         let command = match target {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
@@ -175,12 +191,16 @@ impl Call {
                 self.handles().note_written(ino);
                 let pages = pending.with_newer_writes(offset, data);
                 let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
-                return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
+                if let Err(errno) = written {
+                    self.note_lost_pages(ino, errno);
+                }
+                return written.map(|()| length);
             }
         };
         if handle & READS_PAGES != 0 {
             return Box::pin(self.write_through_pages(at, handle, command, data)).await.map(|()| length);
         }
+
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
         let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
         pending.completed(offset, written.version, written.size, data);
@@ -209,8 +229,8 @@ impl Call {
     /// sends them with any handle of the file, so the handle does not matter.
     async fn write_back(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
         self.identify_mappers(at.ino, None).await;
-        // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they
-        // wait for.
+        // The permit is acquired only after the wait in the overlay's queue. Otherwise pages in that queue could hold
+        // the permits that the pages before them need.
         let permit = self.mounted.files.admit_write_back(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
@@ -229,26 +249,32 @@ impl Call {
         }
     }
 
-    /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have
-    /// truncated the file since.
-    async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), PagesError> {
+    /// One try to write pages back, without extending the file. The kernel cuts pages at the size that it knows, but
+    /// another mount may have truncated the file since.
+    async fn overwrite(&self, at: Position, pages: &Bytes) -> Result<(), PagesError> {
+        let Position { ino, offset } = at;
         let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
         let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
         match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
             Err(PagesError::Failed(Failure::Refused(Refusal::Unsupported))) => {}
             written => return written.map(drop),
         }
-        // With nodes of earlier releases it takes two steps, between which a truncation can still come.
+
+        // Nodes of earlier releases lack `Overwrite`. Then it takes two steps, between which a truncation can still
+        // come.
         let Attributes { size, .. } = ask::typed(self.proxy().query(Query::Attributes { ino }, deadline).await?)?;
-        let within = pages.slice(..size.saturating_sub(offset).min(pages.len() as u64) as usize);
+        let bytes_within = size.saturating_sub(offset).min(pages.len() as u64);
+        let within = pages.slice(..bytes_within as usize);
         submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
     }
 
-    /// The program that stored in these pages may have closed the file, and then never learns of the error.
+    /// Record and log a failed write-back. The program that stored in these pages may have closed the file, and then
+    /// never learns of the error.
     fn note_lost_pages(&self, ino: Ino, errno: Errno) {
         self.inodes().with(ino, |inode| inode.note_lost_pages());
         self.mounted.fencing.open_files().note_failed_write_back(ino);
-        let (why, number) = (std::io::Error::from_raw_os_error(errno.code()).to_string(), ino.0);
+        let why = std::io::Error::from_raw_os_error(errno.code()).to_string();
+        let number = ino.0;
         let message = format!(
             "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \
              such errors to the program"
@@ -256,16 +282,20 @@ impl Call {
         self.mounted.warnings.warn(&why, message);
     }
 
-    /// Without a handle, the caller syncs a directory.
+    /// Wait until the queued changes are durable, and fail if changes were lost that the caller may mean. Without a
+    /// handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         if let Some(handle) = handle {
             self.check_worker(ino, handle).await?;
         }
-        if losses.fails_sync(self.tid, ino, handle.is_none()).await { Err(Errno::EIO) } else { Ok(()) }
+        let is_directory = handle.is_none();
+        let has_lost_changes = losses.fails_sync(self.tid, ino, is_directory).await;
+        if has_lost_changes { Err(Errno::EIO) } else { Ok(()) }
     }
 
+    /// Sync if the handle was opened with `O_SYNC` or `O_DSYNC`.
     async fn sync_for(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
         if handle & SYNCS == 0 { Ok(()) } else { self.sync(ino, Some(handle)).await }
     }
@@ -296,12 +326,17 @@ impl Call {
     /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.
     async fn change(&self, ino: Ino, handle: Option<u64>, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let Some(handle) = handle else { return self.submit_with(command, body).await };
-        let changed = self.submit_unless_fenced(Some((ino, handle)), command, body).await;
+        let changed = self.submit_unless_fenced(Some(OpenHandle { ino, handle }), command, body).await;
         let changed = changed.map_err(|failure| of_failure(&failure, CallKind::Change));
-        changed.inspect_err(|errno| self.note_failed_handle(ino, handle, *errno))
+        if let Err(errno) = changed {
+            self.note_failed_handle(ino, handle, errno);
+        }
+        changed
     }
 
+    /// `fallocate(2)`.
     pub async fn allocate(&self, ino: Ino, handle: u64, mode: i32, offset: u64, length: u64) -> Result<(), Errno> {
+        // The size that the file has at least afterwards.
         let end = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
         let _resize = self.begin_resize(ino, end);
         let mode = translate::allocate_mode(mode)?;
@@ -324,14 +359,15 @@ impl Call {
         }
         let capacity = self.proxy().capacity(self.deadline).await;
         let free = capacity.map_err(|failure| of_failure(&failure, CallKind::Change))?.free_bytes;
-        // Space that the file already has, in this range or another, need not be free.
-        if free >= length || free.saturating_add(self.attributes(ino).await?.allocated) >= length {
-            Ok(())
-        } else {
-            Err(Errno::ENOSPC)
+        if free >= length {
+            return Ok(());
         }
+        // Space that the file already has, in this range or another, need not be free.
+        let allocated = self.attributes(ino).await?.allocated;
+        if free.saturating_add(allocated) >= length { Ok(()) } else { Err(Errno::ENOSPC) }
     }
 
+    /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`. Holes are reported in whole blocks.
     pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
         let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
         let Attributes { size, allocated, .. } = self.attributes(ino).await?;
@@ -339,18 +375,15 @@ impl Call {
         if allocated < size && !self.mounted.fencing.open_files().mappers(ino).is_empty() {
             self.write_back_pages(ino).await;
         }
-        let block_of = |offset| offset - offset % HOLE_BLOCK_BYTES;
+
         let found = match whence {
             _ if offset >= size => None,
-            libc::SEEK_DATA => {
-                let data = self.ask(ask::seek(ino, block_of(offset), false)).await?;
-                data.map(|data| block_of(data).max(offset))
-            }
+            libc::SEEK_DATA => self.next_data_block(ino, offset).await?.map(|block| block.max(offset)),
             libc::SEEK_HOLE => match self.ask(ask::empty_block(ino, offset)).await {
                 // The node runs an earlier release. All after the first data then counts as data.
                 Err(Errno::EOPNOTSUPP) => {
-                    let data = self.ask(ask::seek(ino, block_of(offset), false)).await?;
-                    Some(if data.is_some_and(|data| block_of(data) <= offset) { size } else { offset })
+                    let is_in_data = self.next_data_block(ino, offset).await?.is_some_and(|block| block <= offset);
+                    Some(if is_in_data { size } else { offset })
                 }
                 found => found?,
             },
@@ -359,7 +392,16 @@ impl Call {
         i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)
     }
 
-    /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
+    /// The start of the first block with data, from the block that contains `offset` on.
+    async fn next_data_block(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Errno> {
+        let block_of = |offset| offset - offset % HOLE_BLOCK_BYTES;
+        let seeks_hole = false;
+        let data = self.ask(ask::seek(ino, block_of(offset), seeks_hole)).await?;
+        Ok(data.map(block_of))
+    }
+
+    /// `copy_file_range(2)`. Returns the number of copied bytes. If it is less than `length`, the caller continues with
+    /// another call.
     pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
         let from = Position { ino: self.cluster_ino(from.ino), ..from };
         let command = Command::CopyRange {
@@ -373,7 +415,8 @@ impl Call {
             Some(data) if data.is_empty() => return Ok(0),
             Some(data) => {
                 let write = Command::Write { ino: to.ino, offset: to.offset, length: data.len() as u32 };
-                self.change(to.ino, Some(to_handle), write, data.clone()).await.map(|_| Copied(data.len() as u64))?
+                self.change(to.ino, Some(to_handle), write, data.clone()).await?;
+                Copied(data.len() as u64)
             }
             None => typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?,
         };
@@ -383,7 +426,8 @@ impl Call {
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
-    /// The bytes of a copy that is faster as a write, because that can be queued.
+    /// With write-behind, a copy from a small file without holes is faster as a write, because a write can be queued.
+    /// Returns the bytes to write in that case.
     async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
         if !self.mounted.writes_behind() || from.ino == to.ino {
             return Ok(None);
@@ -392,8 +436,8 @@ impl Call {
         if size > BODY_BYTES_MAX as u64 || allocated != size {
             return Ok(None);
         }
-        let read =
-            self.proxy().read(from.ino, from.offset, length.min(BODY_BYTES_MAX as u64) as u32, self.deadline).await;
+        let length = length.min(BODY_BYTES_MAX as u64) as u32;
+        let read = self.proxy().read(from.ino, from.offset, length, self.deadline).await;
         read.map(Some).map_err(|failure| of_failure(&failure, CallKind::Change))
     }
 
@@ -409,11 +453,12 @@ impl Call {
             answered => answered,
         };
         let space = space.map_err(query_error)?;
-        Ok((self.proxy().capacity(self.deadline).await.map_err(query_error)?, space))
+        let capacity = self.proxy().capacity(self.deadline).await.map_err(query_error)?;
+        Ok((capacity, space))
     }
 
-    /// Without a majority, the answer is that of the nearest state, so that `df` still works on a cluster that has
-    /// failed.
+    /// Run a query for `statfs`. Without a majority, the answer is that of the nearest state, so that `df` still works
+    /// on a cluster that has failed.
     async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
         ask::typed(match self.proxy().query(query.clone(), soon).await {

@@ -1,9 +1,12 @@
-//! Directory listings, in pages. A listing can resume at any offset.
+//! Directory listings. The kernel asks for the entries after an *offset*, and the mount fetches them in *pages*.
 //!
-//! The offset of an entry is its cookie plus two; 1 is `.` and 2 is `..`. The cookie of an entry does not change when
-//! other entries do, so a listing can continue after a restart of a node. As POSIX allows, a listing may contain or
-//! miss entries that are added or removed while it runs. It ends at the last entry that existed when it began: a
-//! renamed entry moves to the end, so a program that renames each listed entry would otherwise never finish.
+//! The cluster gives each entry a *cookie*, a number that orders the entries and does not change when other entries do.
+//! The offset of an entry is its cookie plus two; 1 is `.` and 2 is `..`. So a listing can resume at any offset, even
+//! after a restart of a node. A page is named by the cookie after which it begins.
+//!
+//! As POSIX allows, a listing may contain or miss entries that are added or removed while it runs. It ends at the last
+//! entry that existed when it began: a renamed entry moves to the end, so a program that renames each listed entry
+//! would otherwise never finish.
 
 use super::call::{Call, typed};
 use super::snapshots::is_hidden;
@@ -40,28 +43,46 @@ impl Call {
         if handle & UNCHECKED != 0 {
             Box::pin(self.check_current_access(ino, READ)).await?;
         }
-        if offset < OFFSET_DOT_DOT && !self.list_dots(ino, offset, listing).await? {
-            return Ok(());
+        if offset < OFFSET_DOT_DOT {
+            let has_room = self.list_dots(ino, offset, listing).await?;
+            if !has_room {
+                return Ok(());
+            }
         }
-        let (cursor, listed) = (self.handles().cursor(handle).filter(|_| offset != 0), cookie(offset));
+
+        // The offset 0 begins a new listing. Otherwise continue at the handle's cursor, once its read-ahead has ended.
+        let listed = cookie(offset);
+        let cursor = self.handles().cursor(handle).filter(|_| offset != 0);
         let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
         let lock = ahead.clone().lock_owned().await;
-        let first = cursor.as_ref().map_or(listed, |at| resume(at.page, listed, |page| self.cached_page(ino, page)));
-        let (mut after, mut listing_end, mut last) = (Some(first), cursor.map(|cursor| cursor.end), first);
-        // The kernel asks once more after the last entry, which needs no query.
-        while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| listed.max(*after) + 1 < end)) {
-            let (page, end) = self.page(ino, from).await?;
-            self.proxy().note_listed(ino, &page);
+        let first_page = match &cursor {
+            Some(cursor) => resume(cursor.page, listed, |page| self.cached_page(ino, page)),
+            None => listed,
+        };
+
+        let mut listing_end = cursor.map(|cursor| cursor.end);
+        let mut last_page = first_page;
+        let mut next = Some(first_page);
+        while let Some(page) = next {
+            // The kernel asks once more after the last entry, which needs no query.
+            let is_complete = listing_end.is_some_and(|end| listed.max(page) + 1 >= end);
+            if is_complete {
+                break;
+            }
+            let Page { entries, end } = self.page(ino, page).await?;
+            self.proxy().note_listed(ino, &entries);
+            // The first page of a listing fixes its end.
             let end = *listing_end.get_or_insert(end);
-            self.handles().set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
-            (after, last) = (fill(before(&page, end), listed, listing), from);
+            self.handles().set_cursor(handle, Cursor { page: first_page, end, ahead: ahead.clone() });
+            next = fill(before(&entries, end), listed, listing);
+            last_page = page;
         }
-        self.read_ahead(ino, last, lock);
+        self.read_ahead(ino, last_page, lock);
         Ok(())
     }
 
     /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is
-    /// cached.
+    /// cached, and so nothing is read ahead.
     fn read_ahead(&self, ino: Ino, page: u64, lock: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()
@@ -76,14 +97,16 @@ impl Call {
     }
 
     fn cached_page(&self, ino: Ino, after: u64) -> Option<Vec<DirectoryEntry>> {
-        self.cached_for_kernel(&page_query(ino, after).query)?.and_then(typed).ok().map(|Page { entries, .. }| entries)
+        let answer = self.cached_for_kernel(&page_query(ino, after).query)?;
+        let Page { entries, .. } = answer.and_then(typed).ok()?;
+        Some(entries)
     }
 
     /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::files::prefetch).
     pub async fn prefetch(&self, directory: Ino) {
-        if let Some(after) = self.mounted.files.prefetch().missed(directory)
-            && let Some(Answer::Directory { entries, .. }) =
-                self.proxy().prefetch(page_query(directory, after).query, self.deadline).await
+        let Some(after) = self.mounted.files.prefetch().missed(directory) else { return };
+        let answer = self.proxy().prefetch(page_query(directory, after).query, self.deadline).await;
+        if let Some(Answer::Directory { entries, .. }) = answer
             && let Some(next) = next_page(&entries)
         {
             self.mounted.files.prefetch().continues(directory, next);
@@ -93,8 +116,11 @@ impl Call {
     /// Add `.` and `..`. `false`: the reply is full.
     async fn list_dots(&self, ino: Ino, offset: u64, listing: &mut impl Listing) -> Result<bool, Errno> {
         let own = self.attributes(ino).await?;
-        if offset < OFFSET_DOT && !listing.add(OFFSET_DOT, b".", &own) {
-            return Ok(false);
+        if offset < OFFSET_DOT {
+            let is_added = listing.add(OFFSET_DOT, b".", &own);
+            if !is_added {
+                return Ok(false);
+            }
         }
         // The parent of a removed directory may be deleted, and the parent of the mount's root is outside the mount.
         let parent = if ino == self.mounted.root.ino() { None } else { self.ask(ask::parent(ino)).await.ok() };
@@ -102,8 +128,8 @@ impl Call {
     }
 
     /// A page of entries, and a cookie that is greater than all current ones.
-    async fn page(&self, ino: Ino, after: u64) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
-        self.ask(page_query(ino, after)).await.map(|Page { entries, end }| (entries, end))
+    async fn page(&self, ino: Ino, after: u64) -> Result<Page, Errno> {
+        self.ask(page_query(ino, after)).await
     }
 }
 
@@ -116,8 +142,10 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
     page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
 }
 
-/// The page with which a listing continues after the cookie `listed`. A reply usually ends within a page. Its rest is
-/// used if it is still cached: otherwise the node would send most entries several times.
+/// The page with which a listing continues after the cookie `listed`, if the last reply began with `page`.
+///
+/// A reply usually ends within a page. The rest of that page is used if it is still cached. Otherwise the node would
+/// send most entries several times.
 fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)
@@ -138,9 +166,13 @@ fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
 /// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the
 /// listing complete.
 fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
-    let mut entries = page.iter().filter(|entry| entry.cookie > listed && !is_hidden(&entry.attributes));
-    let fits = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
-    next_page(page).filter(|_| fits)
+    for entry in page.iter().filter(|entry| entry.cookie > listed && !is_hidden(&entry.attributes)) {
+        let is_added = listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes);
+        if !is_added {
+            return None;
+        }
+    }
+    next_page(page)
 }
 
 fn offset(cookie: u64) -> u64 {

@@ -1,10 +1,12 @@
-//! Lists the processes that a mount refuses after a loss, so that somebody can restart them.
+//! Lists the processes that a mount refuses because they have lost a lock or changes, so that somebody can restart
+//! them.
 
 use crate::callers::process::Process;
 use crate::mounted::Mounted;
 use keelfs_fs::{Harm, HitProgram};
 use std::sync::Weak;
 
+/// A running process whose changes a mount refuses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedProcess {
     /// 0: any caller from another pid namespace.
@@ -12,13 +14,13 @@ pub struct FencedProcess {
     pub program: HitProgram,
 }
 
-/// It does not keep its mount alive.
+/// A handle for listing the fenced processes of a mount. The handle does not keep the mount alive.
 #[derive(Clone)]
 pub struct Fences(pub(crate) Weak<Mounted>);
 
 impl Fences {
-    /// The running processes that have lost a lock or changes, by their ids. A mount knows of a loss only when it has
-    /// reached the cluster again. Blocks, but does not read `/proc` unless there was a loss.
+    /// The running processes that have lost a lock or changes, in the order of their ids. A mount knows of a loss only
+    /// when it has reached the cluster again. Blocks, but does not read `/proc` unless there was a loss.
     pub fn processes(&self) -> Vec<FencedProcess> {
         let Some(mounted) = self.0.upgrade() else { return Vec::new() };
         let fenced = |(process, harm): (Process, Harm)| FencedProcess {

@@ -1,7 +1,11 @@
-//! Whoever has lost a lock changes nothing.
+//! Refuses the changes of a program that has lost a lock.
+//!
+//! A lock ends with the mount's session, but its holder keeps running. For example, a program locks `db.lock`, and a
+//! partition ends the session. Another machine takes the lock. When the network is back, the mount opens a new session,
+//! and the program's next write to `db` must fail.
 //!
 //! Programs lock one file and change others. So while any program of this mount holds a lock, each change is sent for
-//! one session only. If that session has ended, the change gets the next one, unless it comes from a
+//! one session only. If that session has ended, the change is sent again for the next session, unless it comes from a
 //! [holder](crate::fencing::holders) of a lost lock. Only while such a lock exists does a change read `/proc`.
 //!
 //! | fenced | until |
@@ -11,8 +15,8 @@
 //! | the pages of a file that a holder [has mapped](crate::fencing::open_files), and new locks on that file | it has unmapped and closed that file |
 //! | the pages of a command that `keelfs lock` kills | the command has ended |
 //!
-//! The lock of `keelfs lock` has a session of its own, which may end while that of the mount lives on. The other changes
-//! of its command need nothing here: a mount sends no command for a caller that was killed.
+//! The lock of `keelfs lock` has a session of its own, which may end while the mount's session lives on. `keelfs lock`
+//! then kills its command. Only the command's pages need a check here: a mount sends no change for a killed caller.
 
 use super::call::Call;
 use crate::abi::errno::{CallKind, of_failure};
@@ -28,11 +32,20 @@ use keelfs_fs::{Command, Harm, Ino, Refusal, Reply, SessionId};
 use keelfs_proxy::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
-/// As [`IDENTIFY_TIME`], for pages. Every `execve` waits for the pages of its process.
+/// How long `/proc` may take for pages. It is shorter than [`IDENTIFY_TIME`], because every `execve` waits for the
+/// pages of its process.
 const INSPECTION_TIME: Duration = Duration::from_secs(2);
 /// The kernel still uses a file for a moment after it has sent the release.
 const RELEASE_TIME: Duration = Duration::from_millis(50);
+/// The failure of a refused change. Programs get `EIO`.
 const FENCED: Failure = Failure::Refused(Refusal::SessionEnded);
+
+/// The open file through which a caller makes a change.
+#[derive(Clone, Copy)]
+pub(super) struct OpenHandle {
+    pub ino: Ino,
+    pub handle: u64,
+}
 
 /// Why one try to write pages back has failed.
 pub(super) enum PagesError {
@@ -68,19 +81,23 @@ impl Permit {
 }
 
 impl Call {
-    /// May this caller write? `through`: the file and the handle that it uses.
+    /// Check that the caller may make a change, and return in which session. `through`: the open file that it uses.
     ///
-    /// A proxy that writes behind checks for lost changes itself, because a loss can happen while the change waits there.
-    pub(super) async fn may_write(&self, through: Option<(Ino, u64)>) -> Result<Permit, Failure> {
+    /// A proxy that writes behind checks for lost changes itself, because a loss can happen while the change waits
+    /// there.
+    pub(super) async fn may_write(&self, through: Option<OpenHandle>) -> Result<Permit, Failure> {
         let fencing = &self.mounted.fencing;
         self.check_inherited_losses().await?;
-        if let Some((ino, handle)) = through {
+
+        // A handle with locks may make changes only in the session of those locks.
+        if let Some(OpenHandle { ino, handle }) = through {
             self.check_worker(ino, handle).await.or(Err(FENCED))?;
             if let Some(session) = self.session_of_locks(ino, handle).await? {
                 self.check_caller(session, Some(ino)).await?;
                 return Ok(Permit::SessionOfLocks(session));
             }
         }
+
         let (permit, lost) = if fencing.has_holders() {
             let session = self.proxy().session(self.deadline).await?;
             self.check_caller(session, None).await?;
@@ -88,7 +105,9 @@ impl Call {
         } else {
             (Permit::AnySession, Vec::new())
         };
-        if through.is_some_and(|(ino, handle)| fencing.open_files().is_fenced(ino, handle, &lost)) {
+
+        // A handle that was open when its holder lost a lock stays fenced, even after the unlock.
+        if through.is_some_and(|open| fencing.open_files().is_fenced(open.ino, open.handle, &lost)) {
             return Err(self.lost_lock());
         }
         Ok(permit)
@@ -103,14 +122,14 @@ impl Call {
     /// Submit a change, if the caller [may write](Call::may_write).
     pub(super) async fn submit_unless_fenced(
         &self,
-        through: Option<(Ino, u64)>,
+        through: Option<OpenHandle>,
         command: Command,
         body: Bytes,
     ) -> Result<Reply, Failure> {
         loop {
             let permit = self.may_write(through).await?;
-            if let Some((ino, _)) = through {
-                self.handles().note_written(ino);
+            if let Some(open) = through {
+                self.handles().note_written(open.ino);
             }
             let Some(session) = permit.session() else {
                 return self.proxy().submit(self.credentials, command, body, self.deadline).await;
@@ -121,6 +140,7 @@ impl Call {
                 (Err(Failure::Refused(Refusal::SessionEnded)), Permit::SessionOfLocks(_)) => {
                     return Err(self.lost_lock());
                 }
+                // There is a new session, so check the caller again.
                 (Err(Failure::Refused(Refusal::SessionEnded)), _) if self.proxy().live_session() != session => {}
                 (outcome, _) => return outcome,
             }
@@ -134,12 +154,13 @@ impl Call {
         if is_live { Ok(Some(taken_in)) } else { Err(self.lost_lock()) }
     }
 
+    /// Record that the caller gets an error for a lost lock, and return that error.
     fn lost_lock(&self) -> Failure {
         self.note_harm(Harm::LostLock);
         FENCED
     }
 
-    /// Fails if an earlier mount has lost changes of the caller.
+    /// Fails if an earlier mount at this path has lost changes of the caller.
     async fn check_inherited_losses(&self) -> Result<(), Failure> {
         match self.mounted.fencing.losses() {
             Some(losses) if !self.mounted.writes_behind() && losses.has_lost(self.tid).await => Err(FENCED),
@@ -156,28 +177,35 @@ impl Call {
         }
     }
 
-    /// A call through this handle has failed. An open file is deleted only if it had no name, and its session has ended.
+    /// A call through this handle has failed. Record that as a loss if the file was deleted while it was open. That
+    /// happens only to a file without a name, when the session in which it was opened has ended.
     pub(super) fn note_failed_handle(&self, ino: Ino, handle: u64, errno: Errno) {
         if errno != Errno::ESTALE || is_alias(ino) {
             return;
         }
-        let opened_in = self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.session);
-        if opened_in.is_some_and(|session| session != SessionId(0) && session != self.proxy().live_session()) {
+        let Some(opening) = self.mounted.fencing.open_files().opening(ino, handle) else { return };
+        let had_session = opening.session != SessionId(0);
+        if had_session && opening.session != self.proxy().live_session() {
             self.note_harm(Harm::LostChanges);
         }
     }
 
-    /// Fails if the caller relies on a lock of an earlier session. `relocked`: it changes this file under a new lock.
+    /// Fails if the caller relies on a lock of an earlier session. `relocked`: the caller changes this file under a new
+    /// lock, so a lost lock on the same file does not count.
     async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
         let mut lost = self.mounted.fencing.lost_holders(session);
         lost.retain(|holder| Some(holder.ino) != relocked && self.mounted.locks.holds(holder.ino, holder.requester));
         if lost.is_empty() {
             return Ok(());
         }
+
         let tid = self.tid;
         let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::of_thread(tid), &lost, session);
-        let found = self.inspect(self.deadline.min(Instant::now() + IDENTIFY_TIME), find).await;
-        let Some(Ino(number)) = found.ok_or(FENCED)? else { return Ok(()) };
+        let deadline = self.deadline.min(Instant::now() + IDENTIFY_TIME);
+        // A caller that cannot be identified in time counts as a holder.
+        let lost_lock = self.inspect(deadline, find).await.ok_or(FENCED)?;
+        let Some(Ino(number)) = lost_lock else { return Ok(()) };
+
         let message = format!(
             "process {tid} has lost its lock on inode {number}, so its changes fail until it closes that file; \
              restart the program"
@@ -207,10 +235,13 @@ impl Call {
     ) -> Result<Reply, PagesError> {
         let session = self.proxy().session(deadline).await?;
         self.check_pages(ino, session).await?;
-        // No other mount uses a claimed file, and the other programs of this mount need its pages.
+
+        // The pages of a command that `keelfs lock` kills are refused, except in a claimed file. No other mount uses
+        // that file, and the other programs of this mount need its pages.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
         let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
+
         let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(is_lost.clone(), submitted).await {
             Err(_) if is_lost() => Err(FENCED.into()),
@@ -223,20 +254,24 @@ impl Call {
     pub(super) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
         let open_files = self.mounted.fencing.open_files();
         let lost = self.mounted.fencing.lost_holders(session);
-        lost.iter().for_each(|holder| open_files.fence_pages(holder));
+        for holder in &lost {
+            open_files.fence_pages(holder);
+        }
         if open_files.has_fenced_pages(ino) {
             return Err(FENCED);
         }
         if lost.is_empty() {
             return Ok(());
         }
+
+        // A mapper may also have inherited a lost lock, which only `/proc` shows.
         let mappers = open_files.mappers(ino);
-        let find =
-            move |mounted: &Mounted| mappers.iter().find_map(|mapper| mounted.lost_lock_of(mapper, &lost, session));
-        match self.inspect(Instant::now() + INSPECTION_TIME, find).await {
-            Some(None) => Ok(()),
-            Some(Some(_)) | None => Err(FENCED),
-        }
+        let relies_on_lost_lock = move |mounted: &Mounted| {
+            mappers.iter().any(|mapper| mounted.lost_lock_of(mapper, &lost, session).is_some())
+        };
+        // If that takes too long, the pages count as fenced.
+        let is_fenced = self.inspect(Instant::now() + INSPECTION_TIME, relies_on_lost_lock).await.unwrap_or(true);
+        if is_fenced { Err(FENCED) } else { Ok(()) }
     }
 
     /// Run something that reads `/proc` on a thread that may block. `None`: it has not ended in time.
@@ -254,8 +289,8 @@ impl Call {
 impl Mounted {
     /// The file of a lost lock on which this process relies. Blocks.
     fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
-        let is_heir = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
-        let found = lost.iter().find(|holder| holder.includes(process) || is_heir(holder));
+        let has_inherited = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
+        let found = lost.iter().find(|holder| holder.includes(process) || has_inherited(holder));
         found.map(|holder| holder.ino)
     }
 
@@ -264,7 +299,8 @@ impl Mounted {
         self.fencing.remove_former_holders(ino);
         let has_failed_write_back = self.fencing.open_files().released(ino, handle);
         if has_failed_write_back {
-            // The kernel keeps the error with the inode, and would report it to the next program.
+            // The kernel keeps the error with the inode, and would report it to the next program. So ask the kernel to
+            // forget the inode.
             let notifier = self.kernel.notifier().clone();
             self.runtime.spawn_blocking(move || {
                 std::thread::sleep(RELEASE_TIME);

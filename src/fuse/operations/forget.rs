@@ -23,12 +23,16 @@ use std::time::Duration;
 /// The pause after all inodes were pruned. Those that are left may be in use.
 const PRUNE_PAUSE: Duration = Duration::from_secs(1);
 
+/// Which inodes the kernel is asked to forget.
 enum Prune {
+    /// Those without a name about which the cluster has asked.
     Nameless(Vec<Ino>),
+    /// All, because the kernel knows too many.
     All,
 }
 
-/// Start the thread that does this until the mount has `ended`. It must not be one that serves requests.
+/// Start the thread that prunes inodes until the mount has `ended`. It is a thread of its own, because it may block
+/// until a request has been served.
 pub fn start(
     mounted: Arc<Mounted>,
     notifier: fuser::Notifier,

@@ -1,4 +1,8 @@
-//! Locks: `flock`, `fcntl` and open file description locks. The cluster keeps them, except under a claim.
+//! Locks: `flock`, `fcntl` and open file description locks.
+//!
+//! The cluster keeps the locks, so they hold on all mounts. For example, `flock(fd, LOCK_EX)` becomes the command
+//! `Lock`. If another owner holds the lock, the cluster queues the request, and the mount waits until a query shows the
+//! grant.
 //!
 //! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
 //! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
@@ -10,10 +14,11 @@
 //! continues in the background until it succeeds, and a new lock request on the same inode waits for it. So a program
 //! that locks right after a close does not conflict with the lock of the closed file.
 //!
-//! A wait for a lock has no deadline. It ends with the grant or with a signal to the caller. If both happen at once, the
-//! caller may keep the lock, as POSIX allows. If the wait is abandoned, the lock that it may have got is released.
+//! A wait for a lock has no deadline. It ends with the grant or with a signal to the caller. If both happen at once,
+//! the caller may keep the lock, as POSIX allows. If the wait is abandoned, the lock that it may have got is released.
 //!
-//! On some files, the locks of one mount exclude all other mounts ([`claims`](crate::locks::claims)).
+//! On some files, the mount takes one lock that excludes all other mounts, a [claim](crate::locks::claims). It then
+//! keeps the locks of its own programs itself.
 //!
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
 //! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
@@ -23,7 +28,7 @@ use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::abi::waiting::Signal;
 use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
 use crate::locks::indexes::LMDB_RANGE;
-use crate::locks::{Begin, Requester};
+use crate::locks::{Begin, Requester, WantedLock};
 use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::Errno;
@@ -38,7 +43,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// The longest step of a wait for a lock that does not notice a signal.
+/// How long a wait for a lock may go on without noticing a signal.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between two attempts, and between two looks at a lock that this mount keeps.
 const QUERY_INTERVAL: Duration = Duration::from_millis(5);
@@ -55,8 +60,9 @@ pub struct LockRequest {
     pub range: LockRange,
     pub mode: LockMode,
     pub pid: u32,
+    /// The caller waits until the lock is free.
     pub wait: bool,
-    /// The mount keeps the lock, under its claim. This is decided when the request is counted.
+    /// The mount keeps the lock itself, under its claim of the file. This is decided when the request is counted.
     pub is_claimed: bool,
 }
 
@@ -88,6 +94,7 @@ impl Call {
         let session = self.proxy().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
+        // On a file that needs a claim, the conflict is with another mount, or else with a program of this mount.
         let holder = if self.mounted.locks.needs_claim(ino, owner) {
             let wanted = LockHolder { session, owner, range, mode, pid: 0 };
             let own = self.mounted.locks.with_claimed(session, |locks| locks.test(ino, wanted));
@@ -108,8 +115,11 @@ impl Call {
         }
     }
 
+    /// A lock on the first byte of what may be [LMDB's index](crate::locks::indexes). If LMDB's exclusive lock fails
+    /// because of another mount, its wait for a shared lock must fail too.
     async fn acquire_for_lmdb(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
-        let (locks, ino) = (&self.mounted.locks, request.ino);
+        let locks = &self.mounted.locks;
+        let ino = request.ino;
         let had_conflict = locks.indexes().take_lmdb_conflict(ino, request.handle);
         match (request.mode, request.wait) {
             (LockMode::Exclusive, false) => {
@@ -134,6 +144,7 @@ impl Call {
     }
 
     async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
+        // Locks that are granted after this point are not affected by the unlock.
         let grants = self.mounted.locks.grants();
         if self.mounted.locks.needs_claim(request.ino, request.owner) {
             // Without a session, no lock is left.
@@ -152,6 +163,7 @@ impl Call {
         Ok(())
     }
 
+    /// Try to get a lock until an attempt has a final outcome.
     async fn acquire(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         loop {
             self.wait_for_releases(request, signal).await?;
@@ -159,6 +171,7 @@ impl Call {
                 Ok(AttemptOutcome::Held) => return Ok(()),
                 Ok(AttemptOutcome::Interrupted) => return Err(Errno::EINTR),
                 Ok(AttemptOutcome::Retry) => {}
+                // The conflict may be with the lock of a file that was just closed.
                 Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
                 // Another mount has claimed the file. The cluster has no queue for claims.
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
@@ -189,11 +202,14 @@ impl Call {
         }
     }
 
+    /// One attempt: count the request, send it, and wait for the grant if the cluster has queued it.
     async fn try_acquire(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
-        // The new holder would share pages with the former one, and its stores would be dropped with them.
+        // Refuse a file with fenced pages. The new holder would share them with the former holder, and its stores would
+        // be dropped with them.
         self.check_pages(request.ino, session).await?;
+
         let requester = Requester { owner: request.owner, handle: request.handle, session };
         let cancels = self.mounted.locks.cancels();
         match self.mounted.locks.begin(request.ino, requester) {
@@ -208,6 +224,7 @@ impl Call {
                 return Err(Failure::Refused(Refusal::SessionEnded));
             }
         }
+
         let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
         let mut attempt = Attempt::start(self, request, requester, deadline);
         let outcome = match attempt.reply().await {
@@ -221,6 +238,8 @@ impl Call {
         outcome
     }
 
+    /// Wait until a queued request is granted or gone, or the caller gets a signal. `cancels`: the mount's
+    /// [count](crate::locks::LockTable::cancels) from before the request was sent.
     async fn await_grant(
         &self,
         request: LockRequest,
@@ -229,8 +248,10 @@ impl Call {
         signal: &Signal,
     ) -> Result<AttemptOutcome, Failure> {
         let wait = (request.ino, request.owner, request.range);
-        let mut waiter = (!request.is_claimed).then(|| self.proxy().lock_waiter(session, wait));
-        // A repeated call queues last, so a program with a fast timer would never get a busy lock.
+        // The cluster does not know the waits under a claim, so those are polled.
+        let mut waiter = if request.is_claimed { None } else { Some(self.proxy().lock_waiter(session, wait)) };
+        // A signal takes effect only after a while. A call that is repeated after a signal queues last, so a program
+        // with a fast timer would otherwise never get a busy lock.
         let earliest_cancel = Instant::now() + SIGNAL_INTERVAL;
         loop {
             let interrupted = async {
@@ -244,12 +265,12 @@ impl Call {
                 }
                 self.wait_status(request, session).await
             };
-            let standing = tokio::select! {
+            let status = tokio::select! {
                 biased;
                 () = interrupted => return self.cancel(request, session, cancels).await,
-                standing = turn => standing,
+                status = turn => status,
             };
-            match standing {
+            match status {
                 Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
                     return Ok(AttemptOutcome::Held);
                 }
@@ -268,26 +289,31 @@ impl Call {
         let query = ask::lock_status(ino, session, owner, range).query;
         let deadline = Instant::now() + ATTEMPT_TIME;
         if request.is_claimed {
-            let standing =
-                || self.mounted.locks.with_claimed(session, |locks| Ok(locks.standing(ino, session, owner, range)));
-            return match self.proxy().confirm_session(session, deadline).await.and_then(|()| Ok(standing()?)) {
+            let status = match self.proxy().confirm_session(session, deadline).await {
+                Ok(()) => self.mounted.claimed_wait_status(request, session),
+                Err(failure) => Err(failure),
+            };
+            return match status {
                 Err(Failure::Refused(_)) => Some(LockStatus::Gone),
-                standing => standing.ok(),
+                status => status.ok(),
             };
         }
+
         if let Ok(LockStatus::Waiting) = self.proxy().peek(query.clone(), deadline).await.and_then(ask::typed) {
             return Some(LockStatus::Waiting);
         }
         match self.proxy().query(query, deadline).await.and_then(ask::typed) {
-            Ok(standing) => Some(standing),
+            Ok(status) => Some(status),
             // The inode was deleted, and its locks with it.
             Err(Failure::Refused(_)) => Some(LockStatus::Gone),
             Err(_) => None,
         }
     }
 
+    /// Cancel a wait after a signal. The lock may have been granted just before, and the caller then keeps it.
     async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<AttemptOutcome, Failure> {
         self.mounted.locks.count_cancel();
+        // If no other wait was cancelled meanwhile, a lock that the owner holds stems from this wait.
         match self.submit_about_wait(request, request.cancel(), session).await? {
             Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(AttemptOutcome::Held),
             Reply::Locked { .. } => self.confirm(request, session, AttemptOutcome::Interrupted).await,
@@ -323,17 +349,15 @@ impl Call {
         if request.is_claimed {
             return self.mounted.under_claim(session, &command);
         }
-        // An unnoticed grant is released later. But it merges with other locks of its owner, who must then learn of it.
+        // If the command times out, a grant that the mount has missed is released later. But that fails if the grant
+        // merges with other locks of its owner. The owner must then learn of it, so the command gets more time.
         let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
-        let deadline = Instant::now() + if may_merge { ATTEMPT_TIME } else { SIGNAL_INTERVAL * 5 };
-        let reply = self.proxy().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
-        reply.map_err(|failure| {
-            if matches!(failure, Failure::NoMajority | Failure::Borrowed | Failure::Backlog) {
-                Failure::Unknown
-            } else {
-                failure
-            }
-        })
+        let time = if may_merge { ATTEMPT_TIME } else { SIGNAL_INTERVAL * 5 };
+        let deadline = Instant::now() + time;
+        match self.proxy().submit_within(session, self.credentials, command, Bytes::new(), deadline).await {
+            Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => Err(Failure::Unknown),
+            reply => reply,
+        }
     }
 }
 
@@ -346,12 +370,13 @@ enum AttemptOutcome {
     Retry,
 }
 
-/// A lock command in flight. It runs to its end even if the caller is killed and the request dropped. Then this
-/// releases the lock that it got.
+/// A lock command in flight. The command runs to its end even if the caller is killed and the request is dropped. The
+/// drop then releases the lock that the command got.
 struct Attempt {
     mounted: Arc<Mounted>,
     request: LockRequest,
     requester: Requester,
+    /// Sends the command. `None`: it has returned its reply.
     task: Option<BoxFuture<'static, Result<Reply, Failure>>>,
     /// The outcome is recorded in the lock table.
     ended: bool,
@@ -359,17 +384,17 @@ struct Attempt {
 
 impl Attempt {
     fn start(call: &Call, request: LockRequest, requester: Requester, deadline: Instant) -> Attempt {
-        let (mounted, credentials) = (call.mounted.clone(), call.credentials);
-        let shared = mounted.clone();
+        let credentials = call.credentials;
+        let mounted = call.mounted.clone();
         let task = Box::pin(async move {
             if request.is_claimed {
-                shared.claim(request.ino, requester.session, deadline).await?;
-                shared.proxy.confirm_session(requester.session, deadline).await?;
-                return shared.under_claim(requester.session, &request.command());
+                mounted.claim(request.ino, requester.session, deadline).await?;
+                mounted.proxy.confirm_session(requester.session, deadline).await?;
+                return mounted.under_claim(requester.session, &request.command());
             }
-            shared.submit_lock(requester.session, credentials, request.command(), deadline).await
+            mounted.submit_lock(requester.session, credentials, request.command(), deadline).await
         });
-        Attempt { mounted, request, requester, task: Some(task), ended: false }
+        Attempt { mounted: call.mounted.clone(), request, requester, task: Some(task), ended: false }
     }
 
     /// Record the outcome in the lock table. If the outcome of a waiting request is unknown, nothing is recorded:
@@ -380,6 +405,7 @@ impl Attempt {
             Ok(AttemptOutcome::Interrupted | AttemptOutcome::Retry) => false,
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => false,
             Err(_) if self.request.wait => return,
+            // A lock whose outcome is unknown counts as held.
             Err(_) => true,
         };
         self.ended = true;
@@ -403,8 +429,10 @@ impl Drop for Attempt {
         if self.ended {
             return;
         }
-        let (mounted, task) = (self.mounted.clone(), self.task.take());
-        let (request, requester) = (self.request, self.requester);
+        let mounted = self.mounted.clone();
+        let task = self.task.take();
+        let request = self.request;
+        let requester = self.requester;
         mounted.locks.release_started(request.ino);
         mounted.locks.abandon(request.ino, requester);
         let runtime = mounted.runtime.clone();
@@ -435,8 +463,11 @@ impl Mounted {
         })
     }
 
-    /// A refused command is a log entry too, and a standby may try a lock for ever. So the try of a polled lock
-    /// begins with a query. Like the command, that query is linearizable, and recalls the courtesy of a silent holder.
+    /// Submit a lock command, unless a query shows that it would be refused.
+    ///
+    /// A refused command is a log entry too, and a standby may try a lock for ever. So after many refusals a lock
+    /// counts as *polled*, and each try begins with a query. Like the command, that query is linearizable, and recalls
+    /// the courtesy of a silent holder (docs/architecture-features.md).
     ///
     /// The first tries are commands, and so are the next ones once a query has found the lock free. If the holder
     /// unlocks and locks again at once, only a command can come in between.
@@ -451,7 +482,8 @@ impl Mounted {
         let Command::Lock { ino, owner, range, mode, wait: false, .. } = command else {
             return submit(command).await;
         };
-        let lock = (ino, range, mode);
+
+        let lock = WantedLock { ino, range, mode };
         if self.locks.is_polled(lock) {
             match self.proxy.query(Query::TestLock { ino, session, owner, range, mode }, deadline).await {
                 Ok(Answer::Lock(Some(_))) => return Err(Refusal::LockConflict.into()),
@@ -462,6 +494,7 @@ impl Mounted {
                 Err(Failure::NoMajority | Failure::Unknown) => return Err(Failure::NoMajority),
             }
         }
+
         let reply = submit(command).await;
         match reply {
             Ok(_) => self.locks.note_free(lock),
@@ -487,8 +520,15 @@ impl Mounted {
         claimed.map(drop)
     }
 
+    /// Apply a lock command to the locks that the mount keeps under its claims.
     fn under_claim(&self, session: SessionId, command: &Command) -> Result<Reply, Failure> {
         Ok(self.locks.with_claimed(session, |locks| locks.apply(session, command))?)
+    }
+
+    /// The state of a waiting request among the locks that the mount keeps under its claims.
+    fn claimed_wait_status(&self, request: LockRequest, session: SessionId) -> Result<LockStatus, Failure> {
+        let LockRequest { ino, owner, range, .. } = request;
+        Ok(self.locks.with_claimed(session, |locks| Ok(locks.standing(ino, session, owner, range)))?)
     }
 
     fn release_unused_claim(self: &Arc<Self>, ino: Ino) {
@@ -500,15 +540,21 @@ impl Mounted {
     /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
     async fn undo(&self, request: LockRequest, requester: Requester) {
         self.locks.count_cancel();
-        let submit = async |command| match request.is_claimed {
-            true => self.under_claim(requester.session, &command).ok(),
-            false => self.submit_until_done(command).await,
+        let submit = async |command| {
+            if request.is_claimed {
+                self.under_claim(requester.session, &command).ok()
+            } else {
+                self.submit_until_done(command).await
+            }
         };
-        let is_held = matches!(submit(request.cancel()).await, Some(Reply::Locked { .. }));
-        if is_held && !self.locks.must_release(request.ino, requester, request.range) {
-            return;
-        }
+        let cancelled = submit(request.cancel()).await;
+        let is_held = matches!(cancelled, Some(Reply::Locked { .. }));
         if is_held {
+            // If the owner may be using the lock, this call has already ended the request.
+            let must_release = self.locks.must_release(request.ino, requester, request.range);
+            if !must_release {
+                return;
+            }
             let unlock = LockRequest { mode: LockMode::Unlock, wait: false, ..request };
             submit(unlock.command()).await;
         }

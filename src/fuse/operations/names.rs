@@ -13,6 +13,7 @@
 //!   lacks is looked up linearizably.
 
 use super::call::{Call, typed};
+use super::paths::ChangedName;
 use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
@@ -38,7 +39,7 @@ pub enum Removal {
 /// An inode that a reply returns to the kernel.
 pub struct Entry {
     pub attributes: Attributes,
-    /// The question that it answers. `None`: the kernel may not cache the attributes.
+    /// The query that these attributes answer. `None`: the kernel may not cache the attributes.
     pub query: Option<Query>,
     pub lookup: LookupGuard,
     pub may_cache_name: bool,
@@ -64,12 +65,21 @@ pub struct Created {
     pub open: OpenGuard,
 }
 
+/// The FUSE nodes of the two directories of a rename.
+#[derive(Clone, Copy)]
+pub struct RenameNodes {
+    pub from: INodeNo,
+    pub to: INodeNo,
+}
+
 impl Call {
+    /// Look up a name. `None`: the name does not exist, and the kernel may cache that.
+    ///
     /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves
-    /// them. `None`: the name does not exist, and the kernel may cache that.
+    /// them.
     pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
         let found = match name.as_encoded_bytes() {
-            // A handle does not say by which way its file was reached.
+            // An NFS file handle does not say through which `.snapshots` its file was reached.
             b"." | b".." if is_alias(parent) || parent.snapshot().is_some() => return Err(Errno::ESTALE),
             b"." => self.by_number(parent).await?,
             b".." => self.ask(ask::parent(parent)).await?,
@@ -81,28 +91,36 @@ impl Call {
     async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
         let Location { mut parent, name } = at.clone();
         self.check_lookup(parent).await?;
+        // The parent is `.snapshots` or lies in it. A real directory may have taken the place of `.snapshots` since.
         if let Some(alias) = self.handles().alias(parent) {
             match Box::pin(self.real_directory(alias)).await? {
                 Some(real) => parent = real,
                 None => return Box::pin(self.lookup_in_alias(alias, name)).await.map(Some),
             }
         }
+
         self.handles().note_name(parent, name.as_bytes());
         let query = Query::Lookup { parent, name };
         let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
             Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
                 return Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some);
             }
-            Err(Errno::ENOENT) => return if self.after_lookup(at, None).await { Ok(None) } else { Err(Errno::ENOENT) },
+            Err(Errno::ENOENT) => {
+                let may_cache_absence = self.after_lookup(at, None).await;
+                return if may_cache_absence { Ok(None) } else { Err(Errno::ENOENT) };
+            }
             answer => typed(answer?)?,
         };
+
         self.mounted.locks.indexes().record(found.ino, at.name.as_bytes());
         let entry = self.entry(found).await?;
         let may_cache_name = self.after_lookup(at, Some(&found)).await;
+        // One of several threads must then ask for the attributes, to prove that it has processed this reply.
         let may_cache_attributes = !(may_cache_name && self.has_several_threads());
         Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
     }
 
+    /// Answer a lookup. After a miss of the cache, the directory's listing may be read ahead.
     pub(super) async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
         if let Some(answer) = self.cached(query) {
             return answer;
@@ -137,7 +155,8 @@ impl Call {
     }
 
     pub async fn make(&self, parent: Ino, name: &OsStr, node: NewNode, mode: CreateMode) -> Result<Entry, Errno> {
-        let (location, CreateMode { mode, umask }) = (translate::location(parent, name)?, mode);
+        let location = translate::location(parent, name)?;
+        let CreateMode { mode, umask } = mode;
         let made = self.submit(Command::Make { parent, name: location.name.clone(), node, mode, umask }).await?;
         self.new_entry(&location, typed(made)?).await
     }
@@ -145,7 +164,7 @@ impl Call {
     /// The reply to a change that has created this name.
     async fn new_entry(&self, location: &Location, attributes: Attributes) -> Result<Entry, Errno> {
         let entry = self.entry(attributes).await?;
-        self.after_name_change(&[(location, None)]).await;
+        self.after_name_change(&[ChangedName { at: location, moves_to: None }]).await;
         Ok(entry)
     }
 
@@ -162,6 +181,7 @@ impl Call {
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.handles().set_named(ino);
         let entry = self.new_entry(&location, linked).await?;
+        // The kernel never discards the attributes in the reply to a link.
         self.inodes().with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
@@ -192,61 +212,79 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
-                    self.after_name_change(&[(&location, None)]).await;
+                    self.after_name_change(&[ChangedName { at: &location, moves_to: None }]).await;
                     return Ok(());
                 }
             }
         }
     }
 
-    /// The nodes are those of the two directories.
     pub async fn rename(
         &self,
         from: Location,
         to: Location,
         options: RenameOptions,
-        [from_node, to_node]: [INodeNo; 2],
+        nodes: RenameNodes,
     ) -> Result<(), Errno> {
+        let is_exchange = options.mode == RenameMode::Exchange;
         let mut freshness = Freshness::Nearest;
         loop {
+            // Find the inodes at both names, and check that the caller may remove them.
             let moved = self.find(&from, freshness).await?;
-            let replaced = self.find_replaced(&to, options, freshness).await?;
+            let expected = self.find_replaced(&to, options, freshness).await?;
+            let at_target = expected.flatten();
             self.check_remove(from.parent, &moved).await?;
-            if let Some(Some(replaced)) = &replaced {
-                self.check_remove(to.parent, replaced).await?;
+            if let Some(at_target) = &at_target {
+                self.check_remove(to.parent, at_target).await?;
             }
+
             self.mounted.files.closes().before_rename(moved.ino).await;
             let command = Command::Rename {
                 from: from.clone(),
                 to: to.clone(),
                 mode: options.mode,
                 moved: Some(moved.ino),
-                replaced: replaced.map(|expected| expected.map(|found| found.ino)),
+                replaced: expected.map(|_| at_target.map(|found| found.ino)),
             };
-            let renamed = match replaced.flatten().filter(|_| options.mode != RenameMode::Exchange) {
-                Some(replaced) => self.unlinking(&replaced, self.try_submit(command)).await,
-                None => self.try_submit(command).await,
+            let renamed = match &at_target {
+                Some(replaced) if !is_exchange => self.unlinking(replaced, self.try_submit(command)).await,
+                _ => self.try_submit(command).await,
             };
+
             match renamed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
-                    let exchanged = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange);
-                    self.note_rename(moved.ino, &to, [from_node, to_node]);
-                    if let Some(other) = exchanged {
-                        self.note_rename(other.ino, &from, [to_node, from_node]);
-                    }
-                    self.after_name_change(&[(&from, Some(&to)), (&to, exchanged.and(Some(&from)))]).await;
+                    let exchanged = if is_exchange { at_target.map(|other| other.ino) } else { None };
+                    self.after_rename(&from, &to, nodes, moved.ino, exchanged).await;
                     return Ok(());
                 }
             }
         }
     }
 
-    fn note_rename(&self, ino: Ino, to: &Location, [from_node, to_node]: [INodeNo; 2]) {
-        self.mounted.kernel.directory_nodes().note_rename(ino, from_node, to_node);
+    /// Prepare the reply to a rename of `moved`. `exchanged`: the inode that has moved in the other direction.
+    async fn after_rename(
+        &self,
+        from: &Location,
+        to: &Location,
+        nodes: RenameNodes,
+        moved: Ino,
+        exchanged: Option<Ino>,
+    ) {
+        self.note_rename(moved, to, nodes);
+        if let Some(other) = exchanged {
+            self.note_rename(other, from, RenameNodes { from: nodes.to, to: nodes.from });
+        }
+        let source = ChangedName { at: from, moves_to: Some(to) };
+        let target = ChangedName { at: to, moves_to: exchanged.is_some().then_some(from) };
+        self.after_name_change(&[source, target]).await;
+    }
+
+    fn note_rename(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
+        self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
         self.inodes().with(ino, |inode| inode.note_move());
         self.mounted.files.drafts().note_rename(ino);
         // A program may open the new name without a lookup.
@@ -255,7 +293,8 @@ impl Call {
 
     /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
     pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
-        let (location, CreateMode { mode, umask }) = (translate::location(parent, name)?, mode);
+        let location = translate::location(parent, name)?;
+        let CreateMode { mode, umask } = mode;
         let make = Command::Make { parent, name: location.name.clone(), node: NewNode::File, mode, umask };
         match self.try_submit(make).await {
             Err(Failure::Refused(Refusal::NameTaken)) if flags & libc::O_EXCL == 0 => {
@@ -365,7 +404,8 @@ impl Call {
 }
 
 fn remove_command(location: &Location, seen: Ino, removal: Removal) -> Command {
-    let (Location { parent, name }, expected) = (location.clone(), Some(seen));
+    let Location { parent, name } = location.clone();
+    let expected = Some(seen);
     match removal {
         Removal::File => Command::Unlink { parent, name, expected },
         Removal::Directory => Command::RemoveDirectory { parent, name, expected },

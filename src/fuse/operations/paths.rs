@@ -1,4 +1,16 @@
 //! Keeps the [names that the kernel caches](crate::kernel_cache::names) current.
+//!
+//! The kernel may cache a name for 40 ms, and the mount records each such permission as a *grant*. A grant is
+//! *in doubt* once a change of its name or inode has been announced. The rules apply at three moments:
+//!
+//! * [`Call::after_lookup`] decides whether the kernel may cache the result of a lookup.
+//! * [`Call::before_search`] delays the reply with a directory's attributes while a name in it may be wrong. For
+//!   example, another mount has just replaced `etc/app.conf`. To resolve that path, the kernel first asks for the
+//!   attributes of `etc`. It gets them when the old name has expired, and so looks the name up again.
+//! * [`Call::after_name_change`] follows the kernel, which updates its names itself after a change of this mount.
+//!
+//! A *late reply* is one whose thread has not processed it yet. The kernel starts the 40 ms only then, even if the name
+//! has been changed in between.
 
 use super::call::Call;
 use super::xattrs::lists_acl;
@@ -10,11 +22,24 @@ use keelfs_fs::{Attributes, FileKind, Ino, Location, Query};
 use keelfs_proxy::ask;
 use std::time::Instant;
 
+/// A name that a change of this mount has created, removed or renamed.
+pub struct ChangedName<'a> {
+    pub at: &'a Location,
+    /// The name to which the kernel moves it.
+    pub moves_to: Option<&'a Location>,
+}
+
 impl Call {
-    /// Wait until the kernel has no outdated name in this directory. A path goes on only after this reply.
+    /// Before a reply with the attributes of a directory, wait until the kernel has no outdated name in it. The kernel
+    /// continues to resolve a path only after this reply.
     pub async fn before_search(&self, parent: &Attributes) {
-        let Some(names) = self.mounted.kernel.names().filter(|_| parent.kind == FileKind::Directory) else { return };
-        // After a change of permissions, lookups must reach the mount, which checks them again.
+        let Some(names) = self.mounted.kernel.names() else { return };
+        if parent.kind != FileKind::Directory {
+            return;
+        }
+
+        // After a change of permissions, all names must expire, because the mount must check each lookup again. Without
+        // a lease, all names are in doubt, because the mount hears of no changes.
         let has_new_permissions = !self.inodes().learn(parent, |inode| inode.has_known_permissions());
         let doubted = if self.proxy().has_lease() && !has_new_permissions {
             names.grants().doubted_in(parent.ino)
@@ -29,6 +54,7 @@ impl Call {
         }
     }
 
+    /// Wait until each of these names has proved right, or its grant has ended.
     async fn right_or_ended(&self, names: &CachedNames, doubted: Vec<GrantId>) {
         let check_each = async {
             for id in &doubted {
@@ -49,20 +75,26 @@ impl Call {
     /// Prepare the reply to a lookup. Returns whether the kernel may cache the result.
     pub async fn after_lookup(&self, at: Location, found: Option<&Attributes>) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
+        // A caller that may sleep before it has processed the reply must not cache the name. Ask before `note_lookup`,
+        // which hides that this is the first lookup of the inode.
         let may_sleep = found.is_some_and(|found| {
             let is_open = self.is_open(found);
-            self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)) != Some(false)
+            self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)).unwrap_or(true)
         });
-        if let Some(found) = found
-            && self.inodes().with(found.ino, |inode| inode.note_lookup(&at)) != Some(true)
-        {
-            if found.kind == FileKind::Directory {
-                // The kernel may be about to move the directory. A late reply would give its time to the new name.
-                let old = names.grants().elsewhere(found.ino, &at);
-                Box::pin(names.wait_until_ended(old)).await;
+
+        if let Some(found) = found {
+            let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
+            if !has_stable_name {
+                if found.kind == FileKind::Directory {
+                    // The kernel may be about to move the directory to this name. A late reply for its old name would
+                    // then give its cache time to the new name.
+                    let old = names.grants().elsewhere(found.ino, &at);
+                    Box::pin(names.wait_until_ended(old)).await;
+                }
+                return false;
             }
-            return false;
         }
+
         let name = CachedName { at, found: found.map(|found| found.ino) };
         let is_wanted = names.policy().note_lookup(&name, Instant::now());
         if !is_wanted || may_sleep || !self.proxy().has_lease() {
@@ -72,6 +104,8 @@ impl Call {
         if !is_directory && self.has_several_threads() {
             return false;
         }
+
+        // Record the grant first, and then check the name. A change that came before the grant would not wait for it.
         let Some(id) = names.grant(name, self.caller()) else { return false };
         let may_cache = Box::pin(self.may_cache(names, id)).await;
         if !may_cache {
@@ -80,30 +114,34 @@ impl Call {
         may_cache
     }
 
-    /// Whether the caller may cache a name only if its system call then sends another request. If one of several
-    /// [threads](crate::callers::threads) goes on to compute, that request is its only proof of progress. So such a caller
-    /// caches only names of directories, whose attributes it needs to continue its path.
+    /// Whether the caller's process may have several threads. If one of those goes on to compute, only its next request
+    /// can [prove](crate::callers::threads) that it has processed a reply. So such a caller may cache only the names of
+    /// directories, and without their attributes: it must ask for those to continue its path.
     pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
 
-    /// Prepare the reply to a change of this mount, after which the kernel updates these names itself. Each name comes
-    /// with the name to which it moves. The request must not fail afterwards.
-    pub async fn after_name_change(&self, changed: &[(&Location, Option<&Location>)]) {
+    /// Prepare the reply to a change of this mount, after which the kernel updates these names itself. The request must
+    /// not fail afterwards.
+    pub async fn after_name_change(&self, changed: &[ChangedName<'_>]) {
         let Some(names) = self.mounted.kernel.names() else { return };
         let mut grants = Vec::new();
-        for (from, to) in changed {
-            grants.extend(names.grants().of_name(from.parent, &from.name).into_iter().map(|id| (id, *to)));
+        for ChangedName { at, moves_to } in changed {
+            let ids = names.grants().of_name(at.parent, &at.name);
+            grants.extend(ids.into_iter().map(|id| (id, *moves_to)));
         }
         if !grants.is_empty() {
             Box::pin(self.follow_kernel(names, grants)).await;
         }
     }
 
+    /// End these grants with the reply. Each comes with the name to which the kernel moves it, if any.
     async fn follow_kernel(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
         let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
-        // A late reply would give its time to the changed name.
+        // A late reply would give its cache time to the changed name.
         names.wait_until_processed(ids.clone()).await;
+
+        // A renamed name keeps its remaining cache time. If the new name may not be cached, wait for its end.
         for (id, to) in grants {
             let Some(to) = to else { continue };
             let Some(moved) = names.grants().copy(id, to) else { continue };
@@ -114,37 +152,44 @@ impl Call {
                 () = names.wait_until_ended(vec![moved]) => {}
             }
         }
-        // The kernel updates only one of several copies of a directory.
+
+        // The kernel updates only one of several duplicates of a directory, so the grants there can only expire.
         ids.retain(|id| self.has_one_node(id.parent));
         names.end_with_reply(ids, self.caller());
     }
 
-    /// Prepare a change of names in this directory that the kernel does not learn of.
+    /// Prepare a change of names in this directory that the kernel does not learn of, such as a transaction. This waits
+    /// until the kernel caches no name there.
     pub async fn before_hidden_change(&self, directory: Ino) {
         if let Some(names) = self.mounted.kernel.names() {
             Box::pin(names.vacate(directory)).await;
         }
     }
 
-    /// The grant is recorded first, because only a later change is certain to find it.
+    /// Whether the kernel may cache the name of a grant that was just recorded.
     async fn may_cache(&self, names: &CachedNames, id: GrantId) -> bool {
         let Some(name) = names.grants().get(id).cloned() else { return false };
         let parent = name.at.parent;
         let is_of_snapshots = name.at.name.as_bytes() == SNAPSHOTS || is_alias(parent) || parent.snapshot().is_some();
-        let is_suitable = !is_of_snapshots
-            && !names.policy().is_contended(parent, Instant::now())
-            && self.has_one_node(parent)
-            && name.found.is_none_or(|ino| self.has_one_node(ino))
-            && self.inodes().with(parent, |inode| inode.has_known_permissions()) == Some(true);
-        // An answer is in memory only if no change of it has been announced.
-        is_suitable
-            && self.proxy().has_lease()
-            && self.cached(&lookup(&name.at)).is_some()
-            && self.is_right(&name).await
+        if is_of_snapshots || names.policy().is_contended(parent, Instant::now()) {
+            return false;
+        }
+        if !self.has_one_node(parent) || name.found.is_some_and(|ino| !self.has_one_node(ino)) {
+            return false;
+        }
+        let has_known_permissions = self.inodes().with(parent, |inode| inode.has_known_permissions()).unwrap_or(false);
+        if !has_known_permissions {
+            return false;
+        }
+
+        // Under a lease, the answer is in memory only if no change of it has been announced.
+        let is_unchanged = self.proxy().has_lease() && self.cached(&lookup(&name.at)).is_some();
+        is_unchanged && self.is_right(&name).await
     }
 
     /// Whether the name leads where the kernel thinks, and a lookup would bring the kernel no new owner or ACL.
-    async fn is_right(&self, CachedName { at, found }: &CachedName) -> bool {
+    async fn is_right(&self, name: &CachedName) -> bool {
+        let CachedName { at, found } = name;
         let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;
         let Some(ino) = *found else { return current == Err(Errno::ENOENT) };
         let Some(current) = current.ok().filter(|current| current.ino == ino) else { return false };
@@ -155,7 +200,8 @@ impl Call {
         is_known == Some(true) && self.ask(ask::list_xattrs(ino)).await.is_ok_and(|names| !lists_acl(&names))
     }
 
-    /// The root of a mount of a subdirectory can become another directory without any change of this one.
+    /// Whether the kernel knows this inode as exactly one node that stays where it is. The root of a mount of a
+    /// subdirectory does not count: it can become another directory without any change of this inode.
     fn has_one_node(&self, ino: Ino) -> bool {
         self.mounted.kernel.directory_nodes().has_one_stable_node(ino) && !self.mounted.root.is_followed(ino)
     }

@@ -1,7 +1,9 @@
 //! Permission checks that the kernel does not make, or makes with outdated attributes.
 //!
 //! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last
-//! accepted, and another mount may have changed them since.
+//! accepted, and another mount may have changed them since. For example, another machine runs `chmod 600` on a file,
+//! and the kernel [discards](super::coherence) the reply with the new mode. The mount knows that the mode has changed,
+//! and so checks each open of the file again.
 
 use super::call::{Call, typed};
 use crate::abi::errno::{CallKind, of_failure};
@@ -22,23 +24,30 @@ pub const NOBODY: u32 = u32::MAX;
 pub const ACCESS_LIST: &str = "system.posix_acl_access";
 
 impl Call {
-    /// The caller gets these attributes. If they are those of a directory with new permissions, its next lookup there
-    /// is checked again. Other lookups are not: overlayfs repeats them as a user who may have no access to the layer.
+    /// The caller is about to get these attributes. If they are those of a directory with new permissions, the caller's
+    /// next lookup there is checked again. Other lookups are not checked: overlayfs repeats them as a user who may have
+    /// no access to the layer.
     pub fn note_recheck(&self, inode: &Attributes) {
-        if self.credentials.uid != 0
-            && inode.kind == FileKind::Directory
-            && self.inodes().with(inode.ino, |inode| inode.needs_recheck()) == Some(true)
-        {
+        if self.credentials.uid == 0 || inode.kind != FileKind::Directory {
+            return;
+        }
+        let needs_recheck = self.inodes().with(inode.ino, |inode| inode.needs_recheck()).unwrap_or(false);
+        if needs_recheck {
             let until = Instant::now() + self.mounted.options.timeout;
             self.mounted.kernel.note_recheck(inode.ino, self.tid, self.credentials.uid, until);
         }
     }
 
+    /// Check the permission to search this directory, if the kernel may have checked it with old attributes.
+    ///
     /// A check stays due until it has passed. If the lookup of a known name fails, Linux 6.1 repeats the lookup, but
     /// not its own check (`fuse_dentry_revalidate`).
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
-        let (kernel, uid) = (&self.mounted.kernel, self.credentials.uid);
-        if self.mounted.outage.as_ref().is_some_and(|outage| outage.is_unchecked(directory, self.tid)) {
+        let kernel = &self.mounted.kernel;
+        let uid = self.credentials.uid;
+        let outage = self.mounted.outage.as_ref();
+        let was_checked_in_outage = outage.is_some_and(|outage| outage.is_unchecked(directory, self.tid));
+        if was_checked_in_outage {
             Box::pin(self.check_current_access(directory, EXECUTE)).await?;
             self.take_unchecked(directory);
         } else if kernel.is_recheck_due(directory, self.tid, uid) {
@@ -59,8 +68,8 @@ impl Call {
         self.check_access(&inode, wanted).await
     }
 
-    /// Check that the caller may take these steps in a directory with `rename(2)` and `unlink(2)`. For an attribute, the
-    /// kernel has checked only that the caller may write to it.
+    /// Check that the caller could take the steps of a transaction in this directory with `rename(2)` and `unlink(2)`.
+    /// A transaction arrives as an extended attribute, so the kernel has checked only that the caller may write.
     pub async fn check_entries_change(&self, ino: Ino, steps: &[Step]) -> Result<(), Errno> {
         let directory = self.ask_for_change(ask::attributes(ino)).await?;
         if directory.kind != FileKind::Directory {
@@ -70,19 +79,22 @@ impl Call {
             self.check_owner_strictly(&directory)?;
         }
         self.check_access(&directory, WRITE | EXECUTE).await?;
+
         let mount_points = mounts::mount_points_in(self.tid, self.mounted.device);
         for at in steps.iter().flat_map(Step::locations) {
             let file = match self.ask_for_change(ask::lookup(ino, at.name.clone())).await {
                 Err(Errno::ENOENT) => continue,
                 found => found?,
             };
-            if is_restricted(&directory, &file, self.credentials.uid)
+            let is_forbidden = is_restricted(&directory, &file, self.credentials.uid)
                 && !rights::may_override_sticky(self.tid, self.credentials, &file)
-                && !rights::is_unknown_root(self.tid, self.credentials)
-            {
+                && !rights::is_unknown_root(self.tid, self.credentials);
+            if is_forbidden {
                 return Err(Errno::EPERM);
             }
-            for point in mount_points.iter().filter(|point| point.ends_with(OsStr::from_bytes(at.name.as_bytes()))) {
+            // A mount point cannot be removed or renamed.
+            let name = OsStr::from_bytes(at.name.as_bytes());
+            for point in mount_points.iter().filter(|point| point.ends_with(name)) {
                 if !self.is_elsewhere(point, ino).await {
                     return Err(Errno::EBUSY);
                 }
@@ -91,12 +103,13 @@ impl Call {
         Ok(())
     }
 
-    /// Whether this path of the mount certainly is an entry of another directory.
+    /// Whether this path from the mount's root certainly is an entry of another directory than `directory`.
     async fn is_elsewhere(&self, path: &Path, directory: Ino) -> bool {
-        let Some(above) = path.parent().filter(|_| path.is_absolute()) else { return false };
-        let top = self.mounted.root.path.iter().map(|name| name.as_bytes());
-        let whole = top.chain([above.as_os_str().as_bytes()]).collect::<Vec<_>>().join(&b'/');
-        self.ask_for_change(ask::resolve(&whole)).await.is_ok_and(|found| found.ino != directory)
+        let Some(parent) = path.parent().filter(|_| path.is_absolute()) else { return false };
+        let mut parts: Vec<&[u8]> = self.mounted.root.path.iter().map(|name| name.as_bytes()).collect();
+        parts.push(parent.as_os_str().as_bytes());
+        let parent_in_tree = parts.join(&b'/');
+        self.ask_for_change(ask::resolve(&parent_in_tree)).await.is_ok_and(|found| found.ino != directory)
     }
 
     /// As [`Call::check_owner`], where the kernel has not checked the capabilities of root.
@@ -107,7 +120,8 @@ impl Call {
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    /// For a directory whose permissions the kernel has checked [during an outage](super::waiting).
+    /// Check the current permissions of a directory that the kernel has checked with the last known ones,
+    /// [during an outage](super::waiting).
     pub(super) async fn check_current_access(&self, directory: Ino, wanted: u32) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -115,6 +129,7 @@ impl Call {
         self.check_access(&self.attributes(directory).await?, wanted).await
     }
 
+    /// `EACCES` unless the caller has the permission bits `wanted`, by the mode, the access list or a capability.
     pub(super) async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
         let list = match self.xattr(inode.ino, OsStr::new(ACCESS_LIST)).await {
             Err(Errno::NO_XATTR) => None,
@@ -132,13 +147,14 @@ impl Call {
     /// file to others.
     pub async fn check_set_attributes(&self, ino: Ino, changes: &AttributeChanges) -> Result<(), Errno> {
         let AttributeChanges { mode, uid, gid, size: _, atime, mtime } = changes;
-        let owner = uid.is_some() || gid.is_some();
-        let times = [atime, mtime].into_iter().any(|time| matches!(time, Some(TimeChange::To(_))));
-        if self.credentials.uid == 0 || !(owner || mode.is_some() || times) {
+        let sets_owner = uid.is_some() || gid.is_some();
+        let sets_times = [atime, mtime].into_iter().any(|time| matches!(time, Some(TimeChange::To(_))));
+        let is_reserved_for_owner = sets_owner || mode.is_some() || sets_times;
+        if self.credentials.uid == 0 || !is_reserved_for_owner {
             return Ok(());
         }
         let file = self.attributes(ino).await?;
-        if owner && rights::may_change_owner(self.tid, self.credentials, &file) {
+        if sets_owner && rights::may_change_owner(self.tid, self.credentials, &file) {
             Ok(())
         } else {
             self.check_owner(&file)
@@ -166,6 +182,8 @@ impl Call {
         if is_open_to_all { self.check_owner_strictly(&attributes) } else { Ok(()) }
     }
 
+    /// Check a change of an attribute `security.*`, which needs an administrator.
+    ///
     /// Linux 6.1 skips its own check of `security.*` if the security module `bpf` is active, as on Debian
     /// (`security_inode_setxattr`). Any user could then change the access lists that Samba enforces on other machines.
     /// Root needs no capability here, because overlayfs copies attributes for root in a container.
@@ -216,17 +234,22 @@ pub fn wanted_by_open(flags: i32) -> u32 {
         libc::O_WRONLY => WRITE,
         _ => READ | WRITE,
     };
-    wanted | if flags & libc::O_TRUNC != 0 { WRITE } else { 0 }
+    if flags & libc::O_TRUNC != 0 { wanted | WRITE } else { wanted }
 }
 
 /// Whether the mode permits the open, whatever supplementary groups the caller has.
 pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> bool {
     let wanted = wanted_by_open(flags);
-    let granted = |shift: u32| (file.mode >> shift) & wanted == wanted;
-    match () {
-        () if caller.uid == file.uid => granted(6),
-        () if caller.gid == file.gid => granted(3),
-        () => granted(3) && granted(0),
+    let grants = |bits: u32| bits & wanted == wanted;
+    let owner_may = grants(file.mode >> 6);
+    let group_may = grants(file.mode >> 3);
+    let others_may = grants(file.mode);
+    if caller.uid == file.uid {
+        owner_may
+    } else if caller.gid == file.gid {
+        group_may
+    } else {
+        group_may && others_may
     }
 }
 

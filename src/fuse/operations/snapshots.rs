@@ -1,9 +1,14 @@
-//! `.snapshots`: the snapshots of a directory, as a directory in it. Only the mount knows this name.
+//! `.snapshots`: the snapshots of a directory, shown as a directory in it. Only the mount knows this name.
 //!
-//! It appears when a lookup finds no real entry, and no listing contains it. It gives way to programs that want the name
-//! for themselves: a call that creates the name does not find it, and one that changes it gets a real directory.
+//! For example, `docs/.snapshots/monday/report` is the file `docs/report` in the snapshot `monday`. The kernel knows
+//! all inodes in `.snapshots` by [aliases](crate::files::alias), which this file translates to the cluster's numbers.
+//! The inodes outside of snapshots are called *live*.
 //!
-//! Old programs may have holes that were closed since. So they have no privileges here, and there are no devices.
+//! The name appears when a lookup finds no real entry, and no listing contains it. Programs can still use the name for
+//! themselves: a call that creates `.snapshots` does not find it, and a call that changes it gets a real directory.
+//!
+//! Programs in a snapshot may have security flaws that were fixed since. So files have no set-ID bits or capabilities
+//! here, and devices are hidden.
 
 use super::call::{Call, typed};
 use super::names::Entry;
@@ -21,7 +26,7 @@ use keelfs_proxy::ask;
 use std::collections::HashSet;
 
 impl Call {
-    /// `.snapshots` in a live directory that has no such entry.
+    /// Look up `.snapshots` in a live directory that has no real entry of that name.
     pub(super) async fn lookup_snapshots_directory(&self, directory: Ino) -> Result<Entry, Errno> {
         let tid = self.tid;
         let uid = self.credentials.uid;
@@ -34,6 +39,7 @@ impl Call {
         if snapshots.is_empty() {
             return Err(Errno::ENOENT);
         }
+
         let live = self.cluster_attributes(directory).await?;
         let is_owner_or_root = uid == live.uid || uid == 0;
         let others_may_write = live.mode & 0o022 != 0;
@@ -46,6 +52,7 @@ impl Call {
         self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
     }
 
+    /// Look up a name in `.snapshots`, or in a directory of a snapshot.
     pub(super) async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
         let query = Query::Lookup { parent: parent.ino, name: name.clone() };
         let found: Attributes = if parent.is_snapshots_directory() {
@@ -60,11 +67,13 @@ impl Call {
         if is_hidden(&shown) {
             return Err(Errno::ENOENT);
         }
-        Ok(Entry { query: Some(query), ..self.alias_entry(Alias { ino: found.ino, ..parent }, shown).await? })
+        let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, shown).await?;
+        Ok(Entry { query: Some(query), ..entry })
     }
 
-    /// Check that the directories above this one of a snapshot had let the caller through. The kernel has checked only
-    /// those of today. One that is still above it, and still refuses, does not count: a bind mount leads past it.
+    /// Check that the caller could have reached this directory of a snapshot when the snapshot was taken. The kernel
+    /// has checked only the live directories above it. A parent that refused the caller then, and still does, is
+    /// ignored: the caller has come past it, through a bind mount.
     async fn check_former_parents(&self, directory: Ino) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -93,14 +102,18 @@ impl Call {
         Ok(closed)
     }
 
+    /// The reply to a lookup that has found this alias.
     async fn alias_entry(&self, alias: Alias, shown: Attributes) -> Result<Entry, Errno> {
+        // This records the alias, and keeps the record until the entry has counted its own lookup.
         let _recorded = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
         self.entry(shown).await
     }
 
+    /// Answer a query about an alias, with the numbers that the kernel knows.
     pub(super) async fn query_alias(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
         match query.about(alias.ino) {
             query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
+            // The parent of a snapshot's top directory is `.snapshots`.
             Query::Parent { ino } if ino.live() == alias.entered => {
                 Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
             }
@@ -116,7 +129,8 @@ impl Call {
         }
     }
 
-    async fn query_snapshots_directory(&self, list: Alias, query: Query) -> Result<Answer, Errno> {
+    /// Answer a query about `.snapshots` itself, which the cluster does not have.
+    async fn query_snapshots_directory(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
         Ok(match query {
             Query::Attributes { ino } => {
                 Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(ino).await?))
@@ -126,7 +140,7 @@ impl Call {
                 let entry = |snapshot: SnapshotEntry| DirectoryEntry {
                     name: snapshot.name,
                     cookie: snapshot.index.0,
-                    attributes: shown(list, snapshot.directory),
+                    attributes: shown(alias, snapshot.directory),
                 };
                 let later = self.snapshots(ino).await?.into_iter().filter(|snapshot| snapshot.index.0 > after);
                 Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
@@ -152,16 +166,20 @@ impl Call {
         self.handles().alias(ino).map_or(ino, |alias| alias.ino)
     }
 
-    /// An inode that a request changes. In place of `.snapshots` itself, a real directory is created: `rsync` and `git`
-    /// take it for the one that they wanted to create.
+    /// The live inode that a request changes, or in which it creates a name. If that is `.snapshots` itself, a real
+    /// directory is created in its place: `rsync` and `git` take `.snapshots` for the directory that they wanted to
+    /// create.
     pub async fn ino_to_change(&self, number: INodeNo) -> Result<Ino, Errno> {
-        if let Some(list) = self.handles().alias(self.ino(number)).filter(|alias| alias.is_snapshots_directory()) {
-            Box::pin(self.make_real(list.ino)).await?;
+        if let Some(alias) = self.handles().alias(self.ino(number))
+            && alias.is_snapshots_directory()
+        {
+            Box::pin(self.make_real(alias.ino)).await?;
         }
         self.live_ino(number).await
     }
 
-    /// An inode that must not be one of snapshots.
+    /// The live inode for a request that cannot work on snapshots. An alias is `EROFS`, unless it is a `.snapshots`
+    /// that a real directory has replaced.
     pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
@@ -169,8 +187,9 @@ impl Call {
         Ok(real)
     }
 
-    /// The real directory that has taken the place of this `.snapshots`, for programs that still have that open. The
-    /// kernel has not checked its permissions, so others than its owner and root must look it up again.
+    /// The real directory that has taken the place of this `.snapshots`, for programs that still have the alias open.
+    /// The kernel has not checked the permissions of the real directory. So all but its owner and root get `ESTALE`,
+    /// and must look it up again.
     pub(super) async fn real_directory(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
         if !alias.is_snapshots_directory() {
             return Ok(None);
@@ -188,21 +207,24 @@ impl Call {
         Ok(Some(real.ino))
     }
 
-    /// It gets the mode and the owner that were shown: a program does not set what is right already.
+    /// Create a real directory `.snapshots`. It gets the mode and the owner that the alias has shown, because a program
+    /// does not set what seems right already.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
         let above = self.cluster_attributes(parent).await?;
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
         self.check_access(&above, WRITE | EXECUTE).await?;
+
         let Attributes { mode, uid, gid, .. } = self.as_snapshots_directory(above);
-        let real: Attributes =
-            match self.submit(Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 }).await {
-                Err(Errno::EEXIST) => return Ok(()),
-                made => typed(made?)?,
-            };
+        let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 };
+        let real: Attributes = match self.submit(make).await {
+            Err(Errno::EEXIST) => return Ok(()),
+            made => typed(made?)?,
+        };
         if self.credentials.uid == 0 {
             let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
             self.submit(Command::SetAttributes { ino: real.ino, changes }).await?;
         }
+
         let path: Bytes = self.query_proxy(Query::Path { ino: real.ino }).await.and_then(typed).unwrap_or_default();
         tracing::warn!(
             "process {} has changed {}, which is now a real directory and hides the snapshots there on all machines; \
@@ -227,15 +249,11 @@ impl Call {
 
     /// The attributes of `.snapshots` in this live directory.
     fn as_snapshots_directory(&self, live: Attributes) -> Attributes {
-        let users = if self.mounted.options.snapshots == SnapshotAccess::All { 0o777 } else { 0o700 };
-        let uid = if self.mounted.options.snapshots == SnapshotAccess::Root { 0 } else { live.uid };
-        Attributes {
-            ino: Alias::of_snapshots_directory(live.ino).number(),
-            uid,
-            mode: (live.mode | 0o555) & users,
-            nlink: 1,
-            ..live
-        }
+        let access = self.mounted.options.snapshots;
+        let allowed_bits = if access == SnapshotAccess::All { 0o777 } else { 0o700 };
+        let mode = (live.mode | 0o555) & allowed_bits;
+        let uid = if access == SnapshotAccess::Root { 0 } else { live.uid };
+        Attributes { ino: Alias::of_snapshots_directory(live.ino).number(), uid, mode, nlink: 1, ..live }
     }
 }
 
@@ -245,6 +263,7 @@ fn shown(from: Alias, found: Attributes) -> Attributes {
     Attributes { ino: Alias { ino: found.ino, ..from }.number(), mode: found.mode & !privileges, ..found }
 }
 
+/// Whether this is a device in a snapshot, which lookups and listings leave out.
 pub(super) fn is_hidden(shown: &Attributes) -> bool {
     is_alias(shown.ino) && matches!(shown.kind, FileKind::CharDevice | FileKind::BlockDevice)
 }

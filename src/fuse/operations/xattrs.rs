@@ -83,21 +83,25 @@ impl Call {
         }
     }
 
+    /// Submit the command for an attribute, after the checks that this kind of command needs.
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            // A folder also deletes in subdirectories to which the caller has no access.
+            // Only the owner may make or change a folder for temporary files. Such a folder also deletes files in
+            // subdirectories to which the caller has no access.
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
-                if !matches!(command, Command::SetDefaultTtl { .. }) || self.is_temporary_folder(ino).await? {
-                    self.check_owner_strictly(&self.ask_for_change(ask::attributes(ino)).await?)?;
+                let makes_folder = !matches!(command, Command::SetDefaultTtl { .. });
+                if makes_folder || self.is_temporary_folder(ino).await? {
+                    let directory = self.ask_for_change(ask::attributes(ino)).await?;
+                    self.check_owner_strictly(&directory)?;
                 }
                 self.submit(command).await.map(drop)
             }
-            // A file of `O_TMPFILE` can so appear together with its expiry.
+            // A file of `O_TMPFILE` gets its expiry before its name, so that it never appears without the expiry.
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            // The version 0 has an error of its own.
+            // The expected version 0 is left to the state machine, which has an error of its own for it.
             Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
                 self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
@@ -106,7 +110,8 @@ impl Call {
         }
     }
 
-    /// Only the `default-ttl` of such a folder has a word after its duration.
+    /// Whether this directory is a folder for temporary files. Only then has its `default-ttl` a word after the
+    /// duration.
     async fn is_temporary_folder(&self, ino: Ino) -> Result<bool, Errno> {
         match self.ask_for_change(ask::xattr(ino, "user.keelfs.default-ttl".into())).await {
             Err(errno) if errno == Errno::ENODATA => Ok(false),
@@ -114,8 +119,8 @@ impl Call {
         }
     }
 
-    /// A swap that has already lost needs no upload and no entry in the log. A lower version proves nothing, because a
-    /// queued change has no version yet.
+    /// Refuse a swap that has already lost, which saves the upload and an entry in the log. Only a higher version than
+    /// the expected one proves that. A lower version does not, because a queued change has no version yet.
     async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
         let found = self.ask_for_change(ask::attributes(ino)).await?;
         // The kernel protects a running program only against an open for writing.
@@ -126,7 +131,8 @@ impl Call {
         if is_named_file && found.version > expected { Err(Errno::EBUSY) } else { Ok(()) }
     }
 
-    /// The kernel executes a script only for a moment, to find its interpreter.
+    /// Whether the file begins with `#!`. A script may be swapped: the kernel executes it only for a moment, to find
+    /// its interpreter.
     async fn is_script(&self, ino: Ino) -> Result<bool, Errno> {
         let start = self.proxy().read(self.cluster_ino(ino), 0, 2, self.deadline).await;
         Ok(start.map_err(|failure| of_failure(&failure, CallKind::Change))? == "#!")
@@ -136,7 +142,7 @@ impl Call {
         ContentKey { ino, uid: self.credentials.uid, id: id.into() }
     }
 
-    /// `user.keelfs.cas-staged`
+    /// `user.keelfs.cas-staged`: swap in a content that the program has passed [in parts](crate::files::staged).
     async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
         let StagedCas { id, length, expected, expiry } = cas;
         let (content, _memory) = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
@@ -145,6 +151,8 @@ impl Call {
             let replace = Command::Replace { ino, expected, expiry, length: content.len() as u32 };
             return self.submit_with(replace, content).await.map(drop);
         }
+
+        // The content is too large for one entry, so it is uploaded in pieces first.
         let sender = self.sender().await?;
         let staged = self.proxy().stage_content(sender, &content).await;
         let staged = staged.map_err(|failure| of_failure(&failure, CallKind::Change))?;
@@ -174,19 +182,22 @@ impl Call {
         self.check_entries_change(directory, &transaction.steps).await?;
         self.before_hidden_change(directory).await;
         let failed = |failure| of_failure(&failure, CallKind::Change);
-        let (sender, checks) = (self.sender().await?, transaction.checks.len());
+        let sender = self.sender().await?;
+        let checks = transaction.checks.len();
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
+            // The positions count the checks first, and then the steps.
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),
             Reply::Aborted { why, .. } => Err(of_refusal(&why)),
             _ => Ok(()),
         }
     }
 
-    /// The caller gets only an error number.
+    /// Log why a value is invalid, because the caller gets only an error number.
     fn log_invalid(&self, name: &OsStr, value: &[u8]) {
-        // The rest of a `cas` is the content of a file.
+        // Only the first line is shown. The rest of a `cas` is the content of a file.
         let line = value.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let (shown, advice) = (line[..line.len().min(SHOWN_BYTES_MAX)].escape_ascii(), syntax::advice(name.as_bytes()));
+        let shown = line[..line.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+        let advice = syntax::advice(name.as_bytes());
         let message = format!("cannot set {} to \"{shown}\": {advice}", name.as_bytes().escape_ascii());
         self.mounted.warnings.warn(&message, &message);
     }
@@ -228,7 +239,8 @@ impl Call {
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }
 
-    /// Every value for the kernel must come from here, because the mount must know which ACLs the kernel has cached.
+    /// Read an attribute. Every value for the kernel must come from here, because the mount must know which ACLs the
+    /// kernel has cached.
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         let is_acl = AclKind::named(name.as_bytes()).is_some();
         if is_acl {
@@ -241,8 +253,8 @@ impl Call {
         value
     }
 
-    /// Each name is followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read it,
-    /// because programs that copy files fail if they cannot read a listed attribute.
+    /// The names that the caller gets in a list, each followed by NUL. As on other file systems, `trusted.*` is listed
+    /// only for callers who may read it, because programs that copy files fail if they cannot read a listed attribute.
     pub fn visible_xattr_names(&self, stored: &[u8]) -> Bytes {
         let names = without(OWN_PREFIX, stored);
         let public = without(b"trusted.", &names);
@@ -261,7 +273,7 @@ fn needs_administrator(name: &[u8]) -> bool {
     !KERNEL_NAMES.contains(&name) && !name.starts_with(b"SMACK64")
 }
 
-/// A date begins at 00:00, so that of today would delete the file at once.
+/// Whether this expiry is a date that has begun. A date begins at 00:00, so today's would delete the file at once.
 fn is_past_date(value: &[u8]) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let date = syntax::strip_inside(value).unwrap_or(value);
@@ -276,6 +288,7 @@ fn full_name(name: &OsStr) -> Bytes {
     }
 }
 
+/// A list of names, each followed by NUL, without those that have this prefix.
 fn without(prefix: &[u8], names: &[u8]) -> Bytes {
     let kept = names.split_inclusive(|&byte| byte == 0).filter(|name| !name.starts_with(prefix));
     Bytes::from(kept.collect::<Vec<_>>().concat())

@@ -1,7 +1,12 @@
-//! The answers to the replay process. None of them sends a command, and the adapter refuses all its other requests.
+//! The answers to the requests of the [replay process](super), which repeats the changes of other mounts as system
+//! calls.
 //!
-//! Only names are of the past, and with `notify` the kernel caches no names. An inode of the tree always has its present
-//! attributes, which reach the kernel as those of any other reply do ([`coherence`](crate::operations::coherence)).
+//! The changes have happened already, so no answer sends a command. For example, `unlink` only succeeds, and the kernel
+//! raises `IN_DELETE`. The adapter refuses all requests of the process that are not answered here.
+//!
+//! The process is [shown](crate::callers::replay) some names as they were before the change. No other process sees
+//! them, because the kernel caches no names with `notify`. An inode of the tree always has its present attributes,
+//! which reach the kernel as those of any other reply do ([`coherence`](crate::operations::coherence)).
 
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::abi::translate;
@@ -23,38 +28,42 @@ pub const HANDLE: u64 = 1 << 62;
 const REQUEST_TIME: Duration = Duration::from_secs(2);
 
 /// A request of the replay process.
-pub struct Replayed(Call);
+pub struct Replayed {
+    call: Call,
+}
 
 impl Replayed {
     pub fn new(call: Call) -> Replayed {
-        Replayed(Call { deadline: call.deadline.min(Instant::now() + REQUEST_TIME), ..call })
+        let deadline = call.deadline.min(Instant::now() + REQUEST_TIME);
+        Replayed { call: Call { deadline, ..call } }
     }
 
     pub async fn lookup(self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
         if name == PROBE {
             return Err(Errno::from_i32(PROBE_ERROR));
         }
-        match self.0.mounted.replay.shown(parent, &translate::name(name)?) {
+        match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
             Some(shown) => self.entry(shown.ok_or(Errno::ENOENT)?).await.map(Some),
-            None => self.0.lookup(parent, name).await,
+            None => self.call.lookup(parent, name).await,
         }
     }
 
     pub async fn make(self, parent: Ino, name: &OsStr, is_directory: bool) -> Result<Entry, Errno> {
-        self.change_names(&[(parent, name)])?;
-        self.entry(self.0.mounted.replay.placeholder(is_directory)).await
+        self.change_name(parent, name)?;
+        self.entry(self.call.mounted.replay.placeholder(is_directory)).await
     }
 
-    /// The kernel really unlinks or moves the inodes that it has found. They are the planned ones only among the shown names.
-    pub fn change_names(&self, names: &[(Ino, &OsStr)]) -> Result<(), Errno> {
-        names.iter().try_for_each(|(parent, name)| {
-            self.0.mounted.replay.shown(*parent, &translate::name(name)?).map(drop).ok_or(Errno::ESTALE)
-        })
+    /// Permit the change of a name only if it is one of the shown names. The kernel really unlinks or moves the inode
+    /// that it has found, and only at a shown name is that the planned inode.
+    pub fn change_name(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
+        let shown = self.call.mounted.replay.shown(parent, &translate::name(name)?);
+        if shown.is_some() { Ok(()) } else { Err(Errno::ESTALE) }
     }
 
-    pub fn rename(&self, (from, name): (INodeNo, &OsStr), (to, new_name): (INodeNo, &OsStr)) -> Result<(), Errno> {
-        let mounted = &self.0.mounted;
-        self.change_names(&[(mounted.ino(from), name), (mounted.ino(to), new_name)])?;
+    pub fn rename(&self, from: INodeNo, name: &OsStr, to: INodeNo, new_name: &OsStr) -> Result<(), Errno> {
+        let mounted = &self.call.mounted;
+        self.change_name(mounted.ino(from), name)?;
+        self.change_name(mounted.ino(to), new_name)?;
         if let Some(moved) = mounted.replay.shown(mounted.ino(from), &translate::name(name)?).flatten() {
             mounted.kernel.directory_nodes().note_rename(moved, from, to);
         }
@@ -62,27 +71,27 @@ impl Replayed {
     }
 
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
-        let ino = self.0.current_ino(number).await?;
-        let found = self.0.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
-        Ok(Reported { attributes: with_a_name(found), caller: self.0.caller() })
+        let ino = self.call.current_ino(number).await?;
+        let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
+        Ok(Reported { attributes: with_a_name(found), caller: self.call.caller() })
     }
 
     pub async fn set_attributes(self, ino: Ino) -> Result<Attributes, Errno> {
-        let found = self.0.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
-        self.0.mounted.replay.note_changed(ino);
-        Ok(with_a_name(self.0.before_unconditional_reply(found, LATE_TIME).await))
+        let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
+        self.call.mounted.replay.note_changed(ino);
+        Ok(with_a_name(self.call.before_unconditional_reply(found, LATE_TIME).await))
     }
 
-    /// The kernel keeps an access list for all processes, so it must be the real one.
+    /// Read an attribute. The kernel caches an access list for all processes, so the answer must be the real one.
     pub async fn xattr(self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         if stands_for_directory(ino).is_some() {
             return Err(Errno::NO_XATTR);
         }
-        self.0.xattr(ino, name).await.map_err(|error| if error == Errno::ESTALE { Errno::NO_XATTR } else { error })
+        self.call.xattr(ino, name).await.map_err(|error| if error == Errno::ESTALE { Errno::NO_XATTR } else { error })
     }
 
     async fn entry(&self, ino: Ino) -> Result<Entry, Errno> {
-        let entry = self.0.entry(self.attributes(ino).await?).await?;
+        let entry = self.call.entry(self.attributes(ino).await?).await?;
         Ok(Entry { attributes: with_a_name(entry.attributes), ..entry })
     }
 
@@ -90,22 +99,23 @@ impl Replayed {
         if let Some(is_directory) = stands_for_directory(ino) {
             return Ok(self.placeholder(ino, is_directory));
         }
-        match self.0.attributes(ino).await {
+        match self.call.attributes(ino).await {
             // The kernel may still watch an inode that the cluster has deleted.
-            Err(Errno::ESTALE) => self.0.inodes().with(ino, |inode| inode.newest).ok_or(Errno::ESTALE),
+            Err(Errno::ESTALE) => self.call.inodes().with(ino, |inode| inode.newest).ok_or(Errno::ESTALE),
             found => found,
         }
     }
 
     fn placeholder(&self, ino: Ino, is_directory: bool) -> Attributes {
-        let (kind, time) = (if is_directory { FileKind::Directory } else { FileKind::File }, Timestamp::default());
+        let kind = if is_directory { FileKind::Directory } else { FileKind::File };
+        let time = Timestamp::default();
         Attributes {
             ino,
             kind,
             mode: 0o700,
             nlink: 1,
-            uid: self.0.credentials.uid,
-            gid: self.0.credentials.gid,
+            uid: self.call.credentials.uid,
+            gid: self.call.credentials.gid,
             rdev: 0,
             size: 0,
             allocated: 0,
@@ -119,8 +129,8 @@ impl Replayed {
     }
 }
 
-/// Without a link, the kernel would end the watches of an inode before its removal is replayed. It caches no attributes
-/// that differ from the real ones.
+/// These attributes with at least one link. Without a link, the kernel would end the watches of the inode before its
+/// removal is replayed. The kernel may not cache attributes that differ from the real ones.
 fn with_a_name(attributes: Attributes) -> Attributes {
     Attributes { nlink: attributes.nlink.max(1), ..attributes }
 }

@@ -1,8 +1,9 @@
-//! The replay process: it executes system calls on the mount.
+//! The [replay process](super): it executes the system calls that the mount sends it, so that the kernel raises events.
 //!
-//! It is a process without the FUSE device, because a thread that waits for its own mount could never be killed. On any
-//! other file system its calls would be real. So each call begins with a lookup that only its mount answers in a
-//! certain way, and no path may leave that mount. Nothing stays open between calls, so that the mount can end.
+//! It is a separate process without the FUSE device, because a thread that waits for its own mount could never be
+//! killed. The mount answers its calls without changing anything, but on any other file system they would be real. So
+//! each call begins with a lookup that only its mount answers in a certain way, and no path may leave that mount.
+//! Nothing stays open between calls, so that the mount can end.
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,
@@ -32,6 +33,7 @@ pub struct At {
     pub name: Vec<u8>,
 }
 
+/// A call that the mount asks for. The variants with one field have a path.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Syscall {
     Create {
@@ -74,22 +76,29 @@ pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
 fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     let root = open(mount_point, ONLY_PATH, Mode::empty()).or(Err(Errno::from_raw_os_error(NOT_THE_MOUNT)))?;
     match execute_in(&root, call) {
-        Err(Errno::ROFS) => execute_in(&writable_copy(&root).or(Err(Errno::ROFS))?, call),
+        // A read-only mount with `notify` has a writable file system.
+        Err(Errno::ROFS) => {
+            let writable = writable_copy(&root).or(Err(Errno::ROFS))?;
+            execute_in(&writable, call)
+        }
         result => result,
     }
 }
 
 fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     let reach = |path: &[u8], flags| openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT);
+    // Make sure that this is the mount, and that it recognizes this process.
     match reach(PROBE.as_bytes(), ONLY_PATH) {
         Err(error) if error.raw_os_error() == PROBE_ERROR => {}
         // Before the lookup, the kernel may need the attributes of the root from the cluster.
         Err(Errno::TIMEDOUT) => return Err(Errno::TIMEDOUT),
         _ => return Err(Errno::from_raw_os_error(NOT_THE_MOUNT)),
     }
+
     let directory = |at: &At| reach(&at.directory, ONLY_PATH | OFlags::DIRECTORY);
     let set_times = |path, access| {
-        let [last_access, last_modification] = [access, UTIME_NOW].map(|tv_nsec| Timespec { tv_sec: 0, tv_nsec });
+        let last_access = Timespec { tv_sec: 0, tv_nsec: access };
+        let last_modification = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         utimensat(reach(path, ONLY_PATH)?, "", &Timestamps { last_access, last_modification }, AtFlags::EMPTY_PATH)
     };
     match call {
@@ -105,7 +114,7 @@ fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     }
 }
 
-/// A copy of a read-only mount that only this process has.
+/// A writable copy of a read-only mount. Only this process has the copy.
 fn writable_copy(root: &OwnedFd) -> Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
     let copy = open_tree(root, "", flags)?;

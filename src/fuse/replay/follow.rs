@@ -1,7 +1,7 @@
-//! Gets the events of the cluster, and has them replayed one after the other.
+//! Gets the events of the cluster, and has the [replay process](super) raise them one after the other.
 //!
-//! The nodes keep the events, so a mount that is behind needs no queue. If events are lost, all that the kernel knows
-//! gets one, which tells its watchers to look again.
+//! The nodes keep the events, so a mount that is behind needs no queue. If events are lost nevertheless, the mount
+//! makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to look again.
 
 use super::calls::NOT_THE_MOUNT;
 use super::plan::{Planner, ReplayStep};
@@ -25,23 +25,26 @@ const REQUEST_TIME: Duration = Duration::from_secs(10);
 const GATHER_TIME: Duration = Duration::from_millis(20);
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// After so long, programs may be using a new name.
+/// An event is *late* after this time: programs may be using its new name by then.
 const LATE_AFTER: Duration = Duration::from_secs(1);
 
+/// The task that follows the cluster's events for one mount.
 pub struct Follower {
     mounted: Arc<Mounted>,
     mount_point: PathBuf,
+    /// The path of the mounted directory in the tree.
     top: Bytes,
     /// The last entry whose events were replayed. `None`: unknown.
     through: Option<LogIndex>,
-    /// Events are missing.
+    /// Events are missing, so a rescan is due.
     has_gap: bool,
     process: Option<ReplayProcess>,
     restores: Restores,
     /// Closes that [must wait](Planner::must_wait).
     deferred: HashMap<Ino, Event>,
-    /// Those of all namespaces, and when they were read. That takes too long to do it for each event.
-    mount_points: (Instant, Vec<PathBuf>),
+    /// The mount points within this mount, in all namespaces. Reading them takes too long to do it for each event.
+    mount_points: Vec<PathBuf>,
+    mount_points_read: Instant,
 }
 
 /// Why an event was not raised.
@@ -67,9 +70,12 @@ impl Follower {
             process: None,
             restores: Restores::default(),
             deferred: HashMap::new(),
-            mount_points: (Instant::now(), Vec::new()),
+            mount_points: Vec::new(),
+            mount_points_read: Instant::now(),
         };
-        follower.has_gap = follower.next(START_TIME).await.is_none();
+        // The first answer tells from which entry on to follow.
+        let first_answer = follower.next(START_TIME).await;
+        follower.has_gap = first_answer.is_none();
         follower
     }
 
@@ -92,24 +98,18 @@ impl Follower {
                 continue;
             };
             answered = Instant::now();
+
             for event in merged(&events) {
                 self.mounted.replay.note_replayed(Some(LogIndex(event.index.0.saturating_sub(1))));
                 let is_late = behind + answered.elapsed() > LATE_AFTER;
-                self.has_gap |= !match self.restores.translate(event) {
-                    Translation::Nothing => true,
-                    Translation::Event(event) => self.replay(&event, is_late).await,
-                    Translation::Entries(event, of) => {
-                        self.replay(&event, is_late).await && self.create_entries(&of).await
-                    }
-                };
+                let is_raised = self.translate_and_replay(event, is_late).await;
+                self.has_gap |= !is_raised;
             }
-            let handles = self.mounted.files.handles();
-            let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
-            for (_, event) in closed {
-                self.has_gap |= !self.replay(&event, true).await;
-            }
+            self.replay_deferred().await;
+
             if self.has_gap {
-                self.has_gap = !self.rescan(b"").await;
+                let is_rescanned = self.rescan(b"").await;
+                self.has_gap = !is_rescanned;
                 sleep(RETRY_PAUSE).await;
             } else if !events.is_empty() {
                 sleep(GATHER_TIME).await;
@@ -117,7 +117,7 @@ impl Follower {
         }
     }
 
-    /// `None`: no answer.
+    /// Fetch the next events. `None`: there was no answer, or the node no longer has the events.
     async fn next(&mut self, within: Duration) -> Option<Vec<Event>> {
         let proxy = &self.mounted.proxy;
         match proxy.nodes().events(&self.top, self.through, proxy.live_session(), Instant::now() + within).await {
@@ -125,32 +125,70 @@ impl Follower {
                 self.through = Some(through);
                 return Some(events);
             }
-            Ok(Err(_)) => (self.through, self.has_gap) = (None, true),
+            Ok(Err(_)) => {
+                self.through = None;
+                self.has_gap = true;
+            }
             Err(Failure::Refused(Refusal::Unsupported)) => self.warn("all nodes run earlier releases; upgrade them"),
             Err(_) => {}
         }
         None
     }
 
-    /// `false`: watchers may have missed it.
+    /// Raise what watchers get for an event, which differs for those of a restore. `false`: they may have missed it.
+    async fn translate_and_replay(&mut self, event: &Event, is_late: bool) -> bool {
+        match self.restores.translate(event) {
+            Translation::Nothing => true,
+            Translation::Event(event) => self.replay(&event, is_late).await,
+            Translation::Entries(event, directory) => {
+                let is_raised = self.replay(&event, is_late).await;
+                if is_raised { self.create_entries(&directory).await } else { false }
+            }
+        }
+    }
+
+    /// Raise the deferred closes of the files that are no longer open here.
+    async fn replay_deferred(&mut self) {
+        let handles = self.mounted.files.handles();
+        let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
+        for (_, event) in closed {
+            self.replay_late(&event).await;
+        }
+    }
+
+    /// Raise an event that counts as late, and record a gap if that fails.
+    async fn replay_late(&mut self, event: &Event) {
+        let is_late = true;
+        let is_raised = self.replay(event, is_late).await;
+        self.has_gap |= !is_raised;
+    }
+
+    /// Raise one event. `false`: watchers may have missed it.
     async fn replay(&mut self, event: &Event, is_late: bool) -> bool {
         let replaces_root = event.site.path.is_empty() && event.kind != EventKind::Attributes;
-        if replaces_root || (event.kind == EventKind::Rescan && event.file == FileKind::Directory) {
+        let rescans_directory = event.kind == EventKind::Rescan && event.file == FileKind::Directory;
+        if replaces_root || rescans_directory {
             return self.rescan(&event.site.path).await;
         }
-        if (is_late || event.kind == EventKind::Close) && self.mount_points.0.elapsed() > LATE_AFTER {
+
+        let needs_mount_points = is_late || event.kind == EventKind::Close;
+        if needs_mount_points && self.mount_points_read.elapsed() > LATE_AFTER {
             let device = self.mounted.device;
             let points = tokio::task::spawn_blocking(move || table::all_mount_points_in(device)).await;
-            self.mount_points = (Instant::now(), points.unwrap_or_default());
+            self.mount_points = points.unwrap_or_default();
+            self.mount_points_read = Instant::now();
         }
         if self.planner().must_wait(event).await {
             self.deferred.insert(event.ino, event.clone());
             return true;
         }
-        // The tree may change between a plan and its steps, as during `rm -r`.
+
+        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`.
         for is_last_try in [false, false, true] {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
-            if !matches!(self.execute(steps).await, Err(Missed::ForNow | Missed::Unanswered)) {
+            let executed = self.execute(steps).await;
+            let should_retry = matches!(executed, Err(Missed::ForNow | Missed::Unanswered));
+            if !should_retry {
                 // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
                 let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
                 self.mounted.kernel.notifier().prune(deleted.as_slice());
@@ -161,18 +199,20 @@ impl Follower {
     }
 
     /// Raise the events of new entries for all that a directory has. `false`: the cluster has not answered.
-    async fn create_entries(&mut self, Site { directory, path }: &Site) -> bool {
+    async fn create_entries(&mut self, site: &Site) -> bool {
+        let Site { directory, path } = site;
         let mut after = 0;
         loop {
             let Ok(entries) = self.planner().entries(*directory, after).await else { return false };
             let Some(last) = entries.last() else { return true };
             after = last.cookie;
-            for DirectoryEntry { name, attributes: Attributes { ino, kind: file, .. }, .. } in entries {
+            for DirectoryEntry { name, attributes, .. } in entries {
                 let site = Site { directory: *directory, path: [path, &b"/"[..], name.as_bytes()].concat().into() };
-                for kind in [EventKind::Create].into_iter().chain((file == FileKind::File).then_some(EventKind::Close))
-                {
-                    let event = Event { kind, site: site.clone(), ino, file, ..Event::rescan(LogIndex(0)) };
-                    self.has_gap |= !self.replay(&event, true).await;
+                let Attributes { ino, kind: file, .. } = attributes;
+                let event = |kind| Event { kind, site: site.clone(), ino, file, ..Event::rescan(LogIndex(0)) };
+                self.replay_late(&event(EventKind::Create)).await;
+                if file == FileKind::File {
+                    self.replay_late(&event(EventKind::Close)).await;
                 }
             }
         }
@@ -194,9 +234,10 @@ impl Follower {
 
     fn planner(&self) -> Planner<'_> {
         let deadline = Instant::now() + REQUEST_TIME;
-        Planner { mounted: &self.mounted, mount_points: &self.mount_points.1, top: &self.top, deadline }
+        Planner { mounted: &self.mounted, mount_points: &self.mount_points, top: &self.top, deadline }
     }
 
+    /// Have the replay process execute the steps, up to the first one that fails.
     async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), Missed> {
         for ReplayStep { call, names } in steps {
             self.mounted.replay.show(names);
@@ -228,9 +269,12 @@ impl Follower {
         Ok(())
     }
 
+    /// The replay process, which is started if there is none.
     fn process(&mut self) -> std::io::Result<&mut ReplayProcess> {
-        let process =
-            self.process.take().map_or_else(|| ReplayProcess::start(self.mounted.clone(), &self.mount_point), Ok)?;
+        let process = match self.process.take() {
+            Some(process) => process,
+            None => ReplayProcess::start(self.mounted.clone(), &self.mount_point)?,
+        };
         Ok(self.process.insert(process))
     }
 
@@ -245,13 +289,13 @@ impl Follower {
     }
 }
 
-/// Without writes that follow a write to the same file. All of them have happened before the first one is replayed.
+/// The events, without each write that directly follows a write to the same file. One event is enough for them, because
+/// all of them have happened before the first one is replayed.
 fn merged(events: &[Event]) -> impl Iterator<Item = &Event> {
     let mut last: HashMap<Ino, &Event> = HashMap::new();
     events.iter().filter(move |event| {
-        let before = last.insert(event.ino, event);
-        !before.is_some_and(|before| {
-            event.kind == EventKind::Write && (&before.kind, &before.site) == (&event.kind, &event.site)
-        })
+        let Some(before) = last.insert(event.ino, event) else { return true };
+        let are_both_writes = event.kind == EventKind::Write && before.kind == EventKind::Write;
+        !(are_both_writes && before.site == event.site)
     })
 }

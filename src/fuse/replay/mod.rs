@@ -1,7 +1,14 @@
 //! The mount option `notify`: inotify reports the changes of other mounts.
 //!
-//! FUSE has no message for that. So a child process repeats each change as a system call on the mount, the mount
-//! answers it without changing anything, and the kernel raises the events. docs/kernel.md has the rules.
+//! FUSE has no message for that. So a child process, the *replay process*, repeats each change as a system call on the
+//! mount. The mount answers the call without changing anything, and the kernel raises the events.
+//!
+//! For example, another mount removes `a`, and the node reports that event. The mount shows `a` to the replay process
+//! as if it still existed, and has the process call `unlink("a")`. The mount replies with success, and the kernel
+//! raises `IN_DELETE`.
+//!
+//! No request of the replay process becomes a command, and no other process sees an old name. docs/kernel.md has all
+//! rules.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|

@@ -1,13 +1,20 @@
-//! Which calls raise an event, and what the replay process is shown meanwhile.
+//! Which system calls raise an event, and what the [replay process](super) is shown meanwhile.
 //!
-//! A watch belongs to an inode, so a directory is reached by its present path. Only the names in it are of the past.
-//! The kernel really unlinks or moves what it is shown. So it gets an inode of the tree only if the result is true now:
-//! the inode has no name left, or it is at the target of the rename. Otherwise it gets a placeholder.
+//! For example, another mount has renamed `d/a` to `d/b`. The plan is one call, `rename("d/a", "d/b")`. During that
+//! call, the process is shown the inode at `a`, and nothing at `b`. A watch belongs to an inode, so the call reaches
+//! `d` by its present path. Only the names in `d` are shown as they were.
 //!
-//! A name that is shown as free loses the inode that the kernel has there: what is mounted on it is unmounted, and an
-//! open file appears as deleted in `/proc`. So mount points get `IN_ATTRIB` instead, and open files if it is late.
+//! The calls have real effects on the kernel's cache, and must not harm programs:
+//!
+//! * The kernel unlinks or moves the inode that it is shown. So it gets an inode of the tree only if the result is true
+//!   now: the inode has no name left, or it is at the target of the rename. Otherwise it gets a *placeholder*, an inode
+//!   that is not in the tree.
+//! * If a name is shown as free, the kernel drops the inode that it has there. What is mounted on it is unmounted, and
+//!   an open file appears as deleted in `/proc`. So mount points get `IN_ATTRIB` instead of their event. So do open
+//!   files if the event is *late*, when programs have had time to use the new names.
 
 use super::calls::{At, PROBE, Syscall};
+use crate::callers::replay::ShownName;
 use crate::mount::table;
 use crate::mounted::Mounted;
 use bytes::Bytes;
@@ -20,10 +27,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// A call, and the names that are not those of the present while it is executed.
+/// A call, and the names that are shown instead of the present ones while it is executed.
 pub struct ReplayStep {
     pub call: Syscall,
-    pub names: Vec<(Location, Option<Ino>)>,
+    pub names: Vec<ShownName>,
 }
 
 impl From<Syscall> for ReplayStep {
@@ -32,9 +39,10 @@ impl From<Syscall> for ReplayStep {
     }
 }
 
+/// Plans the calls for events, by the present state of the tree.
 pub struct Planner<'a> {
     pub mounted: &'a Mounted,
-    /// Those that other namespaces have recently had in the mount.
+    /// The mount points that any namespace has recently had within this mount.
     pub mount_points: &'a [PathBuf],
     /// The mounted directory, in the form of [`Site::path`].
     pub top: &'a [u8],
@@ -43,51 +51,69 @@ pub struct Planner<'a> {
 
 /// A name of an event, as it is now.
 struct EventName {
+    /// How a call reaches the name.
     at: At,
+    /// How the mount finds the name in a request.
     location: Location,
+    /// The inode that has the name now.
     present: Option<Attributes>,
-    /// If the directory is gone, a made-up name in the root leads to it.
-    detour: Option<(Location, Option<Ino>)>,
+    /// If the name's directory is gone, a made-up name in the root leads to that directory.
+    detour: Option<ShownName>,
 }
 
 impl Planner<'_> {
-    /// `is_late`: programs have had time to use the new names. `is_last_try`: the kernel could not move the inode.
+    /// The steps that raise an event. `is_last_try`: earlier plans have failed, so the kernel is shown only
+    /// placeholders to unlink or move.
     pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
+        // The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
         let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
         if !inodes.any(|ino| self.is_known(ino)) {
             return Ok(Vec::new());
         }
-        if event.site.path.is_empty() {
+        let is_about_root = event.site.path.is_empty();
+        if is_about_root {
             return Ok(vec![Syscall::Touch(b".".into()).into()]);
         }
-        let place = self.place(&event.site).await?;
-        let from = match &event.kind {
+
+        let target = self.resolve(&event.site).await?;
+        let source = match &event.kind {
             EventKind::Create | EventKind::Remove => None,
-            EventKind::Rename { from } => Some(self.place(from).await?),
-            _ => return self.change_inode(event, place).await,
+            EventKind::Rename { from } => Some(self.resolve(from).await?),
+            _ => return self.change_inode(event, target).await,
         };
-        let places: Vec<&EventName> = from.iter().chain([&place]).collect();
-        let in_use: Vec<&EventName> = places.iter().copied().filter(|place| self.used(place).is_some()).collect();
-        let is_open = |it: Attributes| it.kind != FileKind::Directory && self.mounted.files.handles().is_open(it.ino);
-        let is_harmed = |place: &&EventName| is_late && place.present.is_some_and(is_open) || self.is_mounted_on(place);
-        if in_use.iter().any(is_harmed) {
-            let directories = places.iter().filter(|place| place.detour.is_none());
-            let directories = directories.map(|place| Syscall::Touch(place.at.directory.clone()));
-            let files = in_use.iter().filter_map(|place| Some(look_again(place.at.path(), place.present?.kind)));
-            return Ok(directories.chain(files).map(ReplayStep::from).collect());
+
+        let names: Vec<&EventName> = source.iter().chain([&target]).collect();
+        let in_use: Vec<&EventName> = names.iter().copied().filter(|name| self.is_in_use(name)).collect();
+        if in_use.iter().any(|name| self.would_harm(name, is_late)) {
+            return Ok(touch_instead(&names, &in_use));
         }
-        let mut steps = self.change_names(event, (from.as_ref(), &place), is_last_try);
-        // So that a working directory gets its path back.
-        let directories = in_use.iter().filter(|place| place.present.is_some_and(|it| it.kind == FileKind::Directory));
-        steps.extend(directories.map(|place| Syscall::Look(place.at.path()).into()));
+
+        let mut steps = self.change_names(event, source.as_ref(), &target, is_last_try);
+        // Look up the present directories at these names again, so that a working directory gets its path back.
+        for name in in_use {
+            if name.present.is_some_and(|present| present.kind == FileKind::Directory) {
+                steps.push(Syscall::Look(name.at.path()).into());
+            }
+        }
         Ok(steps)
     }
 
-    /// Whether this is the close of a program that is open here. Its placeholder would make it appear as deleted.
+    /// Whether programs would notice if the kernel dropped the present inode at this name.
+    fn would_harm(&self, name: &EventName, is_late: bool) -> bool {
+        let is_open_file = |present: Attributes| {
+            present.kind != FileKind::Directory && self.mounted.files.handles().is_open(present.ino)
+        };
+        (is_late && name.present.is_some_and(is_open_file)) || self.is_mounted_on(name)
+    }
+
+    /// Whether this is the close of an executable file that is open here. Such a close is replayed on a placeholder,
+    /// which would make the open file appear as deleted.
     pub async fn must_wait(&self, event: &Event) -> bool {
-        event.kind == EventKind::Close
-            && self.mounted.files.handles().is_open(event.ino)
-            && matches!(self.find(Query::Attributes { ino: event.ino }).await, Ok(Some(file)) if is_executable(&file))
+        if event.kind != EventKind::Close || !self.mounted.files.handles().is_open(event.ino) {
+            return false;
+        }
+        let found = self.find(Query::Attributes { ino: event.ino }).await;
+        matches!(found, Ok(Some(file)) if is_executable(&file))
     }
 
     /// The next entries of a directory.
@@ -101,102 +127,120 @@ impl Planner<'_> {
 
     /// The call that tells the watchers of an inode to look again, if it is at or below this path of the mount.
     pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<ReplayStep>, Failure> {
-        let Some(path) = self.path_of(ino).await?.filter(|path| path_below(&path[1..], below).is_some()) else {
+        let Some(path) = self.path_of(ino).await? else { return Ok(None) };
+        let without_dot = &path[1..];
+        if path_below(without_dot, below).is_none() {
             return Ok(None);
-        };
+        }
         let found = self.find(Query::Attributes { ino }).await?;
         Ok(found.map(|found| look_again(path, found.kind).into()))
     }
 
+    /// The steps for a creation or removal of `target`, or for a rename from `source` to `target`.
     fn change_names(
         &self,
         event: &Event,
-        (from, place): (Option<&EventName>, &EventName),
+        source: Option<&EventName>,
+        target: &EventName,
         is_last_try: bool,
     ) -> Vec<ReplayStep> {
-        let (at, is_directory) = (place.at.clone(), event.file == FileKind::Directory);
-        let real_or_placeholder = |ino: Option<Ino>| {
-            ino.filter(|ino| !is_last_try && self.is_known(*ino))
-                .unwrap_or_else(|| self.mounted.replay.placeholder(is_directory))
-        };
-        let remove =
-            || place.step(Syscall::Remove { at: at.clone(), is_directory }, Some(real_or_placeholder(event.deleted)));
-        let replaced = event.deleted.filter(|ino| !is_last_try && self.is_known(*ino));
-        match (from, &event.kind) {
-            (Some(from), _) => {
-                let moved = real_or_placeholder(place.present.map(|it| it.ino).filter(|ino| *ino == event.ino));
-                let mut step = place.step(Syscall::Rename { from: from.at.clone(), to: at.clone() }, replaced);
-                step.names.extend(from.detour.iter().cloned().chain([(from.location.clone(), Some(moved))]));
-                vec![step]
-            }
-            (None, EventKind::Remove) => vec![remove()],
-            // A file from outside the mount may have replaced another one.
-            (None, _) => replaced
-                .map(|_| remove())
-                .into_iter()
-                .chain([place.step(Syscall::Create { at: at.clone(), is_directory }, None)])
-                .collect(),
+        let is_directory = event.file == FileKind::Directory;
+        let if_usable = |ino: Option<Ino>| ino.filter(|ino| !is_last_try && self.is_known(*ino));
+        let real_or_placeholder = |ino| if_usable(ino).unwrap_or_else(|| self.mounted.replay.placeholder(is_directory));
+        let replaced = if_usable(event.deleted);
+
+        if let Some(source) = source {
+            let still_at_target = target.present.map(|present| present.ino).filter(|ino| *ino == event.ino);
+            let moved = real_or_placeholder(still_at_target);
+            let mut step = target.step(Syscall::Rename { from: source.at.clone(), to: target.at.clone() }, replaced);
+            step.names.extend(source.shown_as(Some(moved)));
+            return vec![step];
         }
+
+        let mut steps = Vec::new();
+        // A creation needs a removal too if a file from outside the mount has replaced another one.
+        let is_removal = event.kind == EventKind::Remove;
+        if is_removal || replaced.is_some() {
+            let remove = Syscall::Remove { at: target.at.clone(), is_directory };
+            steps.push(target.step(remove, Some(real_or_placeholder(event.deleted))));
+        }
+        if !is_removal {
+            steps.push(target.step(Syscall::Create { at: target.at.clone(), is_directory }, None));
+        }
+        steps
     }
 
-    /// The watchers of the directory get the event with the name of that time, those of the inode wherever it is now.
-    async fn change_inode(&self, event: &Event, place: EventName) -> Result<Vec<ReplayStep>, Failure> {
-        let call = |path, found: Option<Attributes>| match event.kind {
-            EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File) => None,
-            EventKind::Close => Some(Syscall::Close(path)),
-            EventKind::Attributes => Some(Syscall::Touch(path)),
-            _ => Some(look_again(path, found.map_or(event.file, |it| it.kind))),
-        };
-        // While a program is open for writing, nobody can execute it. So a placeholder is opened.
-        let program = place.present.filter(|it| event.kind == EventKind::Close && is_executable(it));
-        let is_other_and_open = |ino| ino != event.ino && self.mounted.files.handles().is_open(ino);
-        if program.is_some_and(|program| is_other_and_open(program.ino) || self.is_mounted_on(&place)) {
-            return Ok(Vec::new());
+    /// The steps for an event that changes no name, such as a write. The watchers of the directory get the event with
+    /// the name of that time. The watchers of the inode get it wherever the inode is now.
+    async fn change_inode(&self, event: &Event, name: EventName) -> Result<Vec<ReplayStep>, Failure> {
+        // A close is replayed by an open for writing, during which nobody could execute the file. So for an executable
+        // file, a placeholder is opened. The event is left out if that would harm the users of the present file.
+        let executable = name.present.filter(|present| event.kind == EventKind::Close && is_executable(present));
+        if let Some(executable) = executable {
+            let is_other_and_open = executable.ino != event.ino && self.mounted.files.handles().is_open(executable.ino);
+            if is_other_and_open || self.is_mounted_on(&name) {
+                return Ok(Vec::new());
+            }
         }
-        let shown = place
-            .present
-            .filter(|_| program.is_none())
-            .map_or_else(|| self.mounted.replay.placeholder(event.file == FileKind::Directory), |it| it.ino);
-        let mut steps = Vec::from_iter(call(place.at.path(), place.present).map(|call| place.step(call, Some(shown))));
-        if shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino) {
-            steps.extend(self.path_of(event.ino).await?.and_then(|path| call(path, None)).map(ReplayStep::from));
+        let shown = match name.present {
+            Some(present) if executable.is_none() => present.ino,
+            _ => self.mounted.replay.placeholder(event.file == FileKind::Directory),
+        };
+
+        let mut steps = Vec::new();
+        if let Some(call) = call_for_inode(event, name.at.path(), name.present) {
+            steps.push(name.step(call, Some(shown)));
+        }
+
+        // If the inode no longer has this name, its own watchers need a second call.
+        let needs_second_call = shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino);
+        if needs_second_call
+            && let Some(path) = self.path_of(event.ino).await?
+            && let Some(call) = call_for_inode(event, path, None)
+        {
+            steps.push(call.into());
         }
         Ok(steps)
     }
 
-    async fn place(&self, site: &Site) -> Result<EventName, Failure> {
-        let (parent, name) = (self.directory(site), site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
-        let location =
-            |parent, name: &[u8]| Name::new(name).map(|name| Location { parent, name }).or(Err(Refusal::Invalid));
+    /// Find out how a name of an event can be reached now, and what is there.
+    async fn resolve(&self, site: &Site) -> Result<EventName, Failure> {
+        let parent = self.directory(site);
+        let name = site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         if let Some(directory) = self.path_of(parent).await? {
             let location = location(parent, name)?;
             let present = self.find(Query::Lookup { parent, name: location.name.clone() }).await?;
             return Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None });
         }
+
+        // The directory has no path in the mount any more, so show it under a made-up name.
         let made_up = format!("{PROBE}-{}", parent.0);
-        let parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(true) };
-        let detour = Some((location(self.mounted.root.ino(), made_up.as_bytes())?, Some(parent)));
+        let is_directory = true;
+        let shown_parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(is_directory) };
+        let detour = ShownName { at: location(self.mounted.root.ino(), made_up.as_bytes())?, ino: Some(shown_parent) };
         Ok(EventName {
             at: At { directory: made_up.into(), name: name.into() },
-            location: location(parent, name)?,
+            location: location(shown_parent, name)?,
             present: None,
-            detour,
+            detour: Some(detour),
         })
     }
 
-    /// A client with a limited key knows its root by another number than events do.
+    /// The directory that contains a name of an event. The mount's root is recognized by the path, because a client
+    /// with a scoped certificate knows its root by another number than events do.
     fn directory(&self, site: &Site) -> Ino {
-        if site.path.iter().skip(1).any(|byte| *byte == b'/') { site.directory } else { self.mounted.root.ino() }
+        let is_in_subdirectory = site.path.iter().skip(1).any(|byte| *byte == b'/');
+        if is_in_subdirectory { site.directory } else { self.mounted.root.ino() }
     }
 
-    /// The present path of an inode in the mount, after a dot.
+    /// The present path of an inode in the mount, such as `./d/a`. `None`: it has no such path.
     async fn path_of(&self, ino: Ino) -> Result<Option<Vec<u8>>, Failure> {
         if ino == self.mounted.root.ino() {
             return Ok(Some(b".".into()));
         }
-        let path: Option<Bytes> =
-            found(self.mounted.proxy.peek(ask::path(ino).query, self.deadline).await.and_then(ask::typed))?;
-        Ok(path.and_then(|path| Some([b".", path_below(&path, self.top)?].concat())))
+        let answer = self.mounted.proxy.peek(ask::path(ino).query, self.deadline).await;
+        let Some(path): Option<Bytes> = found(answer.and_then(ask::typed))? else { return Ok(None) };
+        Ok(path_below(&path, self.top).map(|in_mount| [b".", in_mount].concat()))
     }
 
     async fn find(&self, query: Query) -> Result<Option<Attributes>, Failure> {
@@ -207,33 +251,66 @@ impl Planner<'_> {
         ino == self.mounted.root.ino() || self.mounted.files.handles().is_known(ino)
     }
 
-    /// The present inode at a name, if programs may be using it.
-    fn used(&self, place: &EventName) -> Option<Attributes> {
-        place.present.filter(|present| self.is_known(present.ino))
+    /// Whether programs may be using the present inode at this name.
+    fn is_in_use(&self, name: &EventName) -> bool {
+        name.present.is_some_and(|present| self.is_known(present.ino))
     }
 
-    /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount.
-    fn is_mounted_on(&self, place: &EventName) -> bool {
+    /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount. It is
+    /// enough that the name occurs anywhere in the path of a mount point.
+    fn is_mounted_on(&self, name: &EventName) -> bool {
         let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
         let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
-        points.flatten().any(|part| part.as_bytes() == place.at.name)
+        points.flatten().any(|part| part.as_bytes() == name.at.name)
     }
 }
 
 impl EventName {
+    /// A call during which this name leads to `shown`, or to nothing.
     fn step(&self, call: Syscall, shown: Option<Ino>) -> ReplayStep {
-        ReplayStep { call, names: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
+        ReplayStep { call, names: self.shown_as(shown).collect() }
     }
+
+    /// What the replay process must be shown to find `ino` at this name.
+    fn shown_as(&self, ino: Option<Ino>) -> impl Iterator<Item = ShownName> {
+        self.detour.iter().cloned().chain([ShownName { at: self.location.clone(), ino }])
+    }
+}
+
+/// The steps in place of a change of names that would do harm. They tell the watchers of the directories, and of the
+/// inodes `in_use`, to look again.
+fn touch_instead(names: &[&EventName], in_use: &[&EventName]) -> Vec<ReplayStep> {
+    let reachable = names.iter().filter(|name| name.detour.is_none());
+    let directories = reachable.map(|name| Syscall::Touch(name.at.directory.clone()));
+    let files = in_use.iter().filter_map(|name| Some(look_again(name.at.path(), name.present?.kind)));
+    directories.chain(files).map(ReplayStep::from).collect()
+}
+
+/// The call that raises an event which changes no name. `found`: the inode at this path, if it is known.
+fn call_for_inode(event: &Event, path: Vec<u8>, found: Option<Attributes>) -> Option<Syscall> {
+    match event.kind {
+        EventKind::Close if found.is_some_and(|found| found.kind != FileKind::File) => None,
+        EventKind::Close => Some(Syscall::Close(path)),
+        EventKind::Attributes => Some(Syscall::Touch(path)),
+        _ => Some(look_again(path, found.map_or(event.file, |found| found.kind))),
+    }
+}
+
+fn location(parent: Ino, name: &[u8]) -> Result<Location, Refusal> {
+    let name = Name::new(name).or(Err(Refusal::Invalid))?;
+    Ok(Location { parent, name })
 }
 
 fn is_executable(file: &Attributes) -> bool {
     file.mode & 0o111 != 0
 }
 
+/// The call that tells the watchers of an inode that it may have changed.
 fn look_again(path: Vec<u8>, kind: FileKind) -> Syscall {
     if kind == FileKind::File { Syscall::Modify(path) } else { Syscall::Touch(path) }
 }
 
+/// Turn the refusal for a missing name or inode into `None`.
 fn found<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match answer {
         Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode)) => Ok(None),

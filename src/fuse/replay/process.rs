@@ -1,4 +1,4 @@
-//! The mount's side of the replay process.
+//! The mount's side of the [replay process](super): it starts the process, sends it calls, and stops it.
 
 use super::calls::Syscall;
 use crate::mounted::Mounted;
@@ -17,10 +17,11 @@ use tokio::time::timeout;
 /// How long one call may take. Its requests may wait for an election.
 const CALL_TIME: Duration = Duration::from_secs(20);
 
-/// It ends with its input, so also when the mount's process is killed.
+/// A running replay process. It ends when its input is closed, and so also when the mount's process is killed.
 pub struct ReplayProcess {
     mounted: Arc<Mounted>,
     child: Child,
+    /// The standard input and output of the process.
     calls: BufReader<UnixStream>,
 }
 
@@ -37,29 +38,36 @@ impl ReplayProcess {
         Ok(ReplayProcess { mounted, child, calls })
     }
 
-    /// Returns the error number of the call, or 0. `Err`: the process has ended, or hangs.
+    /// Have the process execute a call. Returns the error number of the call, or 0. `Err`: the process has ended, or
+    /// hangs.
     pub async fn execute(&mut self, call: &Syscall) -> Result<i32> {
         let mut line = serde_json::to_string(call)? + "\n";
         self.calls.write_all(line.as_bytes()).await?;
+
         line.clear();
-        timeout(CALL_TIME, self.calls.read_line(&mut line)).await.map_err(|_| Error::other("it does not answer"))??;
-        // The kernel has processed the reply, so those with a larger size need not wait any longer.
+        let answered = timeout(CALL_TIME, self.calls.read_line(&mut line)).await;
+        answered.map_err(|_| Error::other("it does not answer"))??;
+
+        // If the call has set attributes, the kernel has processed that reply by now. So other replies about the inode
+        // need not wait for it any longer.
         if let Some(ino) = self.mounted.replay.take_changed() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
         }
         line.trim().parse().map_err(|_| Error::other("it has ended"))
     }
 
-    /// Its id counts until it can send no more requests, and not after another process could have got it.
     pub async fn stop(self) {
-        let ReplayProcess { mounted, mut child, .. } = self;
-        let stop = move || {
-            let (_, pid) = (child.kill(), Pid::from_child(&child));
-            let _ =
-                rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
-            mounted.replay.set_process(None);
-            let _ = child.wait();
-        };
-        let _ = tokio::task::spawn_blocking(stop).await;
+        let ReplayProcess { mounted, child, .. } = self;
+        let _ = tokio::task::spawn_blocking(move || kill_and_reap(&mounted, child)).await;
     }
+}
+
+/// The mount must recognize the id of the process until the process can send no more requests, but not after another
+/// process could have got that id. So the id is cleared after the exit, and before the process is reaped.
+fn kill_and_reap(mounted: &Mounted, mut child: Child) {
+    let _ = child.kill();
+    let pid = Pid::from_child(&child);
+    let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
+    mounted.replay.set_process(None);
+    let _ = child.wait();
 }

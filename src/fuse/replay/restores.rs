@@ -1,19 +1,29 @@
-//! A restore, as watchers get it: the entries that it replaces are removed, and then the new ones are created.
+//! Translates the events of a restore, so that watchers see the old entries removed, and then the new ones created.
 //!
-//! The events of its hidden directory are left out. It has moved before a watcher could add a watch to all that is
-//! in it. A watcher of a whole tree lists a directory that was created, but not one that was renamed.
+//! A restore builds the new tree in a hidden directory, such as `d/.keelfs-restore-…`. Then it may rename an entry
+//! out of there, or exchange the entries with those of `d`. Finally it removes the hidden directory and what is left in
+//! it.
+//!
+//! The events of building are left out: the new tree has moved before a watcher could add a watch to all that is in it.
+//! And its arrival becomes a creation, because a watcher of a whole tree lists a directory that was created, but not
+//! one that was renamed.
 
 use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
 use std::collections::HashMap;
 
-/// A restore whose last event was lost would be remembered for ever.
+/// Limit of remembered restores. A restore whose last event was lost would otherwise be remembered for ever.
 const RESTORES_MAX: usize = 4096;
 
-/// By the path of each directory that contains a hidden one: its inode, once it has got the new entries.
+/// The restores in progress.
 #[derive(Default)]
-pub struct Restores(HashMap<Bytes, Option<Ino>>);
+pub struct Restores {
+    /// The *targets*, the directories that contain a hidden directory, by their paths. Each has its inode here once it
+    /// has got the new entries by an exchange.
+    targets: HashMap<Bytes, Option<Ino>>,
+}
 
+/// What watchers get for an event.
 pub enum Translation {
     Nothing,
     Event(Event),
@@ -21,40 +31,70 @@ pub enum Translation {
     Entries(Event, Site),
 }
 
+/// A path that leads to or through a hidden directory.
+struct HiddenPath {
+    /// The part before the hidden directory.
+    target: Bytes,
+    /// The part after it: empty, or beginning with a slash.
+    below: Bytes,
+}
+
 impl Restores {
     pub fn translate(&mut self, event: &Event) -> Translation {
-        let mut event = event.clone();
-        let Some((target, below)) = split(&event.site.path) else {
-            if let EventKind::Rename { from } = &event.kind
-                && let Some((above, _)) = split(&from.path)
-            {
-                self.0.remove(&above);
-                event.kind = EventKind::Create;
-            } else if let (EventKind::Rescan, Some(exchanged)) = (&event.kind, self.0.get_mut(&event.site.path)) {
-                *exchanged = Some(event.ino);
-            }
-            return Translation::Event(event);
-        };
+        let event = event.clone();
+        match split(&event.site.path) {
+            Some(path) => self.translate_hidden(event, path),
+            None => Translation::Event(self.translate_visible(event)),
+        }
+    }
+
+    /// Translate an event outside of hidden directories.
+    fn translate_visible(&mut self, mut event: Event) -> Event {
+        if let EventKind::Rename { from } = &event.kind
+            && let Some(source) = split(&from.path)
+        {
+            // A restored entry is renamed out of the hidden directory.
+            self.targets.remove(&source.target);
+            event.kind = EventKind::Create;
+        } else if event.kind == EventKind::Rescan
+            && let Some(exchanged) = self.targets.get_mut(&event.site.path)
+        {
+            // The target has got the new entries.
+            *exchanged = Some(event.ino);
+        }
+        event
+    }
+
+    /// Translate an event of a hidden directory, or of something in it.
+    fn translate_hidden(&mut self, event: Event, path: HiddenPath) -> Translation {
+        // A visible entry that is renamed into the hidden directory counts as removed.
         if let EventKind::Rename { from } = &event.kind
             && split(&from.path).is_none()
         {
             return Translation::Event(Event { kind: EventKind::Remove, site: from.clone(), deleted: None, ..event });
         }
-        let exchanged = self.0.get(&target).copied().flatten();
-        match (&event.kind, below.iter().filter(|byte| **byte == b'/').count(), exchanged) {
+
+        let HiddenPath { target, below } = path;
+        let depth = below.iter().filter(|byte| **byte == b'/').count();
+        let exchanged = self.targets.get(&target).copied().flatten();
+        match (&event.kind, depth, exchanged) {
+            // The hidden directory is created: a restore begins.
             (EventKind::Create, 0, _) => {
-                if self.0.len() >= RESTORES_MAX {
-                    self.0.clear();
+                if self.targets.len() >= RESTORES_MAX {
+                    self.targets.clear();
                 }
-                self.0.insert(target, None);
+                self.targets.insert(target, None);
                 Translation::Nothing
             }
-            (EventKind::Remove, 0, _) => match self.0.remove(&target).flatten() {
+            // The hidden directory is removed: the restore ends. After an exchange, the new entries are announced now.
+            (EventKind::Remove, 0, _) => match self.targets.remove(&target).flatten() {
                 Some(directory) => Translation::Entries(event, Site { directory, path: target }),
                 None => Translation::Event(event),
             },
+            // After an exchange, the hidden directory has the old entries. Watchers know them as those of the target.
             (EventKind::Remove, 1, Some(directory)) => {
-                Translation::Event(Event { site: Site { directory, path: [target, below].concat().into() }, ..event })
+                let site = Site { directory, path: [target, below].concat().into() };
+                Translation::Event(Event { site, ..event })
             }
             (EventKind::Remove | EventKind::Rename { .. }, ..) => Translation::Event(event),
             _ => Translation::Nothing,
@@ -62,9 +102,10 @@ impl Restores {
     }
 }
 
-/// The parts of a path before and after a hidden directory.
-fn split(path: &Bytes) -> Option<(Bytes, Bytes)> {
+/// Split a path at its first hidden directory. `None`: it has none.
+fn split(path: &Bytes) -> Option<HiddenPath> {
     let mut slashes = (0..path.len()).filter(|at| path[*at] == b'/');
     let start = slashes.find(|at| path[at + 1..].starts_with(RestoreStep::HIDDEN.as_bytes()))?;
-    Some((path.slice(..start), path.slice(slashes.next().unwrap_or(path.len())..)))
+    let end = slashes.next().unwrap_or(path.len());
+    Some(HiddenPath { target: path.slice(..start), below: path.slice(end..) })
 }

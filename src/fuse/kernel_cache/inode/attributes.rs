@@ -1,49 +1,68 @@
-//! Whether the kernel has taken the attributes and permissions in a reply, and may cache them.
+//! Whether the kernel has accepted the attributes in a reply, and whether it may cache them.
+//!
+//! Only a reply can bring the kernel a new mode, owner or link count, or a smaller size. But the kernel
+//! [discards](super) a reply if another thread updates its copy meanwhile. For example, another machine runs `chmod`,
+//! and a `stat` here gets the new mode while a second thread finishes a write. So the mount delays such a reply until
+//! earlier updates are processed, and *protects* it: later updates wait until the reply is processed.
+//!
+//! The attributes are *settled* once the kernel has had them unchanged for [`SETTLE_TIME`]. No older reply is in flight
+//! by then, so the kernel may cache them.
 
 use super::known::{DecisiveAttributes, KernelInode, Steadiness};
 use super::replies::Caller;
+use crate::callers::UNKNOWN_THREAD;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME, SETTLE_TIME};
 use keelfs_fs::Attributes;
 use std::time::{Duration, Instant};
 
 impl KernelInode {
-    /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the
-    /// time after which it will accept the reply to the caller's next request.
+    /// Record that a reply with the newest attributes is about to be sent. `is_discarded`: a notification precedes the
+    /// reply, so the kernel will discard it.
+    ///
+    /// If the kernel needs the reply, but other threads may still make it discard the reply, returns the time until
+    /// which to delay it. The kernel will then accept the reply to the caller's next request.
     pub fn note_reply(&mut self, caller: Caller, is_discarded: bool) -> Option<Instant> {
+        let newest = self.newest;
+        let new = DecisiveAttributes::of(&newest);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
-        let (newest, new) = (self.newest, DecisiveAttributes::of(&self.newest));
         self.size.upper_bound = self.size.upper_bound.max(new.size);
+
+        // Protect a reply that the kernel needs, during the delay and until the caller has processed it.
         let needs_reply = self.needs_reply();
-        let quiet = self.replies.invalidating.until(caller).filter(|_| needs_reply);
+        let delay_until = if needs_reply { self.replies.invalidating.until(caller) } else { None };
         if needs_reply {
             self.lower_steadiness(Steadiness::Unsteady);
             self.has_new_permissions |= self.accepted.permissions != new.permissions;
-            self.replies.protected.add(
-                caller.tid,
-                self.now,
-                quiet.map_or(Duration::ZERO, |quiet| quiet - self.now) + PROCESS_TIME,
-            );
+            let delay = delay_until.map_or(Duration::ZERO, |until| until - self.now);
+            self.replies.protected.add(caller.tid, self.now, delay + PROCESS_TIME);
         }
-        let least_size = self.size.lower_bound.min(new.size);
-        let is_accepted = !needs_reply || (quiet.is_none() && !is_discarded);
+
+        let smallest_size = self.size.lower_bound.min(new.size);
+        let may_be_discarded = is_discarded || delay_until.is_some();
+        let is_accepted = !needs_reply || !may_be_discarded;
         if is_accepted {
             self.accept(&newest);
         }
-        // An older reply that is still unprocessed may make the kernel discard this one.
+        // An older reply that is still in flight may make the kernel discard this reply too, and keep a smaller size.
         if !is_accepted || self.replies.outdated.until(caller).is_some() {
-            self.size.lower_bound = least_size;
+            self.size.lower_bound = smallest_size;
         }
-        quiet
+        delay_until
     }
 
-    /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel
-    /// dropped its access lists before the request, which it does not always do for a lookup.
+    /// Record that a reply contains these attributes. Returns whether they are settled, and no cached page is outdated.
+    ///
+    /// `drops_acls`: the kernel dropped its cached ACLs before the request, which it does not always do for a lookup.
+    /// Only such a request can settle the attributes, because no older ACL may remain.
     pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, caller: Caller) -> bool {
         if *replied != self.newest {
             return false;
         }
-        let disturbances = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
-        if disturbances.iter().all(|replies| replies.until(caller).is_none()) && !self.needs_reply() {
+
+        // The time counts from the first reply that the kernel cannot have discarded.
+        let discarding = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
+        let is_undisturbed = discarding.iter().all(|replies| replies.until(caller).is_none());
+        if is_undisturbed && !self.needs_reply() {
             self.caching.steady_sent.get_or_insert(self.now);
             let sent = *self.caching.sent.get_or_insert(self.now);
             self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
@@ -51,6 +70,8 @@ impl KernelInode {
         if self.caching.is_settled {
             self.size.upper_bound = self.accepted.size;
         }
+
+        // The attributes become steady in the same way, but a change of the times does not restart that wait.
         self.caching.is_created |= drops_acls;
         if drops_acls && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {
             self.caching.steadiness = Steadiness::Steady;
@@ -58,16 +79,18 @@ impl KernelInode {
         self.caching.is_settled && !self.has_outdated_pages()
     }
 
-    /// The kernel may cache the attributes until this time. Threads then read pages without a request.
+    /// Record that the kernel may cache the attributes, under a lease that ends at this time.
     pub fn note_grant(&mut self, lease_end: Instant) {
         self.caching.granted = Some(lease_end);
-        self.pages.readers.note(0, self.now);
+        // Any thread can now read cached pages without a request.
+        self.pages.readers.note(UNKNOWN_THREAD, self.now);
     }
 
-    /// The kernel is about to be notified, if it may cache the attributes. Returns the end of the lease of that grant.
+    /// End the kernel's permission to cache the attributes, before the notification that drops them. Returns the end
+    /// of the lease of that permission. `None`: the kernel had no permission, and must not be notified.
     pub fn revoke_grant(&mut self) -> Option<Instant> {
         let lease_end = self.caching.granted.take()?;
-        self.replies.revoking.add(0, self.now, PROCESS_TIME);
+        self.replies.revoking.add(UNKNOWN_THREAD, self.now, PROCESS_TIME);
         Some(lease_end)
     }
 

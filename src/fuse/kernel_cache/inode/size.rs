@@ -1,14 +1,25 @@
-//! Which sizes the kernel may have, and what brings it the newest one.
+//! Which sizes the kernel's copy of a file's attributes may have, and how the mount brings it the newest size.
+//!
+//! `SEEK_END` and reads of cached pages use the size in the copy, and the kernel may [discard](super) the reply that
+//! would correct it. So the mount keeps a lower and an upper bound of that size, and does not rely on the reply:
+//!
+//! * If the file has grown, say from 100 to 200 bytes, a notification raises the size before the reply. Outdated pages
+//!   are dropped first. Otherwise programs would read zeros from the cached page after byte 100.
+//! * If the file has shrunk, no notification helps. The [refresher](crate::kernel_cache::refresher) asks for the
+//!   attributes until the kernel has accepted a reply.
+//! * The kernel never discards an *unconditional* reply, as to `chmod`, however late its thread processes it. Such a
+//!   reply would bring an old size back, so replies with another size wait for it.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
+use crate::callers::UNKNOWN_THREAD;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use keelfs_fs::{Attributes, LogIndex};
 use std::time::{Duration, Instant};
 
 impl KernelInode {
-    /// The reply to a read of pages is about to end at this offset, which the kernel takes for the end of the file.
-    /// `false`: the file has grown beyond it since this version.
+    /// Record that the reply to a read of pages ends at `end`, which the kernel takes for the end of the file. The data
+    /// is that of `version`. `false`: the file has grown beyond `end` since, so the reply would wrongly lower the size.
     pub fn note_short_read(&mut self, end: u64, version: LogIndex, caller: Caller) -> bool {
         if end < self.accepted.size {
             self.size.lower_bound = self.size.lower_bound.min(end);
@@ -17,37 +28,55 @@ impl KernelInode {
         version >= self.newest.version || end >= self.newest.size
     }
 
-    /// The notification that must precede a reply with the newest attributes.
+    /// The notification that must precede a reply with the newest attributes. `None`: the reply alone is right.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
         let size = DecisiveAttributes::of(&self.newest).size;
-        // A reply with a new size drops the pages too, unless a reply to another thread makes the kernel discard it.
-        let leaves_no_old_pages =
-            !self.has_outdated_pages() || (size != self.accepted.size && self.replies.all.until(caller).is_none());
-        // A notification would make the kernel discard the reply.
-        let is_reply_enough = match purpose {
-            Purpose::Unknown => self.needs_reply() && leaves_no_old_pages,
-            Purpose::SeekEnd => size < self.accepted.size,
-            Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
-        };
         let has_grown = is_open && size > self.size.lower_bound;
-        // The kernel may yet take another thread's reply with a smaller size, and discard this one.
-        let discards = has_grown && self.replies.outdated.until(caller).is_some();
-        let may_seem_shorter = discards && size < self.accepted.size;
-        // A seek needs no pages, so a notification helps it only by raising the size.
-        let is_invalidated =
-            self.replies.invalidating.until(caller).is_some() && (has_grown || purpose != Purpose::SeekEnd);
-        // `least` does not help here, because it counts replies that the kernel may have discarded for the resize.
+
+        // The kernel may yet accept an older reply to another thread, with a smaller size, and discard this reply.
+        let must_discard_older = has_grown && self.replies.outdated.until(caller).is_some();
+        let may_seem_shorter = must_discard_older && size < self.accepted.size;
+
+        // Another thread's write or notification may make the kernel discard this reply anyway. A notification then
+        // loses nothing. But a seek needs no pages, so a notification helps it only by raising the size.
+        let may_be_discarded = self.replies.invalidating.until(caller).is_some();
+        let notification_helps = may_be_discarded && (has_grown || purpose != Purpose::SeekEnd);
+
+        // During a resize, `stat` shows at most the size in the copy. `lower_bound` does not tell that size, because it
+        // counts replies that the kernel may have discarded for the resize.
         let is_stat_limited = purpose == Purpose::Unknown && self.is_resizing(caller);
-        if is_reply_enough && !may_seem_shorter && !is_invalidated && !is_stat_limited {
+
+        let is_reply_unreliable = may_seem_shorter || notification_helps || is_stat_limited;
+        if !is_reply_unreliable && self.prefers_reply(caller, purpose) {
             return None;
         }
-        let drop_from = self.has_outdated_pages().then_some(0);
-        let is_needed = drop_from.is_some() || has_grown || is_stat_limited;
-        let awaits_readers = drop_from.is_some();
-        is_needed.then_some(Update { drop_from, awaits_readers, discards, extend_to: Some(size) })
+
+        let drops_pages = self.has_outdated_pages();
+        let is_needed = drops_pages || has_grown || is_stat_limited;
+        is_needed.then_some(Update {
+            drop_from: drops_pages.then_some(0),
+            awaits_readers: drops_pages,
+            discards: must_discard_older,
+            extend_to: Some(size),
+        })
     }
 
-    /// This notification is about to be sent.
+    /// Whether the caller needs something that only the reply can bring, and needs nothing else. A notification would
+    /// then do harm, because it makes the kernel discard the reply.
+    fn prefers_reply(&self, caller: Caller, purpose: Purpose) -> bool {
+        let size = DecisiveAttributes::of(&self.newest).size;
+        let has_shrunk = size < self.accepted.size;
+        // A reply with a new size drops the pages too, unless a reply to another thread makes the kernel discard it.
+        let reply_drops_pages = size != self.accepted.size && self.replies.all.until(caller).is_none();
+        let leaves_no_old_pages = !self.has_outdated_pages() || reply_drops_pages;
+        match purpose {
+            Purpose::Unknown => self.needs_reply() && leaves_no_old_pages,
+            Purpose::SeekEnd => has_shrunk,
+            Purpose::ReadPages => has_shrunk && leaves_no_old_pages,
+        }
+    }
+
+    /// Record that this notification is about to be sent.
     pub fn note_update(&mut self, update: Update, caller: Caller) {
         if update.drop_from == Some(0) {
             self.pages.version = None;
@@ -55,7 +84,8 @@ impl KernelInode {
         self.note_change(update.extend_to.unwrap_or(0), caller);
     }
 
-    /// The kernel is about to discard the replies in flight, and to take the file to have at least this size.
+    /// Record a write or a notification: the kernel is about to discard the replies in flight, and to raise its size to
+    /// at least `size`. With 0, the size stays.
     pub fn note_change(&mut self, size: u64, caller: Caller) {
         self.accepted.size = self.accepted.size.max(size);
         self.size.lower_bound = self.size.lower_bound.max(size);
@@ -84,7 +114,9 @@ impl KernelInode {
     /// This thread gets the reply to a truncation, after which the kernel discards all others in flight.
     pub fn note_truncation(&mut self, changed: &Attributes, tid: u32) {
         self.accept(changed);
-        (self.size.upper_bound, self.size.unconditional, self.size.refreshing) = (changed.size, changed.size, None);
+        self.size.upper_bound = changed.size;
+        self.size.unconditional = changed.size;
+        self.size.refreshing = None;
         self.note_unconditional(tid, PROCESS_TIME);
     }
 
@@ -110,29 +142,38 @@ impl KernelInode {
         self.size.refreshing = Some(self.newest);
         self.has_new_permissions |= self.accepted.permissions != new.permissions;
         self.size.lower_bound = self.size.lower_bound.min(new.size);
-        self.pages.version.take_if(|version| *version < self.newest.version).is_some()
+        let outdated_pages = self.pages.version.take_if(|version| *version < self.newest.version);
+        outdated_pages.is_some()
     }
 
+    /// Record the end of a refresh. `is_taken`: the kernel has accepted the reply to the refresher.
     pub fn end_refresh(&mut self, is_taken: bool, caller: Caller) {
         let Some(replied) = self.size.refreshing.take().filter(|_| is_taken) else {
-            // The refresher may still process a reply.
-            return self.note_change(0, Caller { tid: 0, ..caller });
+            // The refresher may still process a reply, which would discard those of all other threads.
+            return self.note_change(0, Caller { tid: UNKNOWN_THREAD, ..caller });
         };
         self.accept(&replied);
+        // The kernel now discards all earlier replies, except an unconditional one. `note_change` raises this bound.
         self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { 0 };
         self.note_change(replied.size, caller);
-        // The reply to an append would bring back the size at which it began.
+        // Replies to writes must wait for the caller. That to an append would bring back the size at which it began.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
     }
 
-    /// The newest attributes are about to be sent in a reply that the kernel never discards. Returns the notification
-    /// that must precede it. `found`: those that the request has found.
+    /// Record that the newest attributes are about to be sent in an unconditional reply. Returns the notification that
+    /// must precede the reply. `found`: the attributes that the request has found, which may be older.
     pub fn prepare_unconditional(&mut self, found: &Attributes, caller: Caller, is_open: bool) -> Option<Update> {
-        let (newest, new) = (self.newest, DecisiveAttributes::of(&self.newest));
-        let update =
-            self.update_before_reply(caller, is_open, Purpose::SeekEnd).filter(|_| new.size > self.size.lower_bound);
+        let newest = self.newest;
+        let new = DecisiveAttributes::of(&newest);
+
+        // The reply needs a notification only if it raises the size.
+        let has_grown = new.size > self.size.lower_bound;
+        let update = if has_grown { self.update_before_reply(caller, is_open, Purpose::SeekEnd) } else { None };
         let update = update.or(self.update_before_growth(new.size));
-        update.inspect(|update| self.note_update(*update, caller));
+        if let Some(update) = update {
+            self.note_update(update, caller);
+        }
+
         self.note_change(new.size, caller);
         self.has_new_permissions |= DecisiveAttributes::of(found).permissions != new.permissions;
         self.accept(&newest);
@@ -146,20 +187,23 @@ impl KernelInode {
         self.replies.unconditional = Unprocessed { until: Some(self.now + time), tid };
     }
 
-    /// This thread has processed its replies.
+    /// This thread has processed its replies, so nothing needs to wait for its unconditional reply any longer.
     pub fn end_unconditional(&mut self, tid: u32) {
-        self.replies.unconditional.until.take_if(|_| self.replies.unconditional.tid == tid);
+        if self.replies.unconditional.tid == tid {
+            self.replies.unconditional.until = None;
+        }
     }
 
-    /// Whether a reply to another thread may still take back the newest size, if the kernel got that now.
+    /// Whether the file has grown, and an unconditional reply to another thread may still bring a smaller size back.
     pub fn would_lose_growth(&self, caller: Caller) -> bool {
         DecisiveAttributes::of(&self.newest).size > self.size.lower_bound && self.awaits_unconditional(caller)
     }
 
+    /// Whether another thread may still process an unconditional reply. The wait has a limit, because further such
+    /// replies could prolong it without end.
     pub(super) fn awaits_unconditional(&self, caller: Caller) -> bool {
-        self.replies
-            .unconditional
-            .until(caller)
-            .is_some_and(|until| until > self.now && self.now < caller.arrived + 2 * LATE_TIME)
+        let Some(until) = self.replies.unconditional.until(caller) else { return false };
+        let wait_limit = caller.arrived + 2 * LATE_TIME;
+        self.now < until && self.now < wait_limit
     }
 }

@@ -1,20 +1,27 @@
-//! Attributes are *steady* while the kernel certainly has all on which it bases its decisions. The times may change.
+//! Lets the kernel cache attributes of which only the times keep changing.
+//!
+//! Attributes [settle](KernelInode::settle) only if they stay the same for a while. Those of a busy file or directory
+//! never do, because each write or new entry changes the times. But the kernel decides nothing by the times. So it may
+//! also cache *steady* attributes: it certainly has the newest mode, owner, link count and size.
+//!
+//! A write, `chmod` or `chown` of this mount leaves the attributes steady, because the kernel applies it to its copy
+//! before the call returns.
 
-use super::known::{DecisiveAttributes, KernelInode, Steadiness};
+use super::known::{DecisiveAttributes, KernelInode, Permissions, Steadiness};
 use super::replies::Caller;
 use keelfs_fs::{AttributeChanges, Attributes, FileKind};
 
 impl KernelInode {
-    /// Whether the kernel may cache these attributes before they have settled, provided that the inode has no ACL. A
-    /// notification can then discard only replies that tell the kernel nothing on which it bases a decision.
+    /// Whether the kernel may cache these attributes before they have settled, provided that the inode has no ACL. The
+    /// notification that drops them can then discard only replies that bring the kernel nothing decisive.
     pub fn is_steady(&self, replied: &Attributes, caller: Caller) -> bool {
-        let has_more_cached = self.may_have_acl() || self.uses_pages();
-        // The next request for its attributes tells whether the kernel could move the directory.
-        let is_moving = replied.kind == FileKind::Directory && self.has_moved_lately();
-        let has_newest = self.caching.is_created
+        let kernel_is_current = self.caching.is_created
             && self.caching.steadiness == Steadiness::Steady
             && !self.awaits_unconditional(caller);
-        *replied == self.newest && has_newest && !has_more_cached && !is_moving
+        let has_acl_or_pages = self.may_have_acl() || self.uses_pages();
+        // The mount needs the next request for the attributes: it tells whether the kernel could move the directory.
+        let is_moving = replied.kind == FileKind::Directory && self.has_moved_lately();
+        *replied == self.newest && kernel_is_current && !has_acl_or_pages && !is_moving
     }
 
     /// The kernel asks for an ACL, and will cache the answer.
@@ -22,7 +29,7 @@ impl KernelInode {
         self.caching.acl_reads = self.caching.acl_reads.saturating_add(1);
     }
 
-    /// That request has found no ACL.
+    /// A request that [`KernelInode::begin_acl_read`] has counted has found no ACL.
     pub fn end_empty_acl_read(&mut self) {
         self.caching.acl_reads = self.caching.acl_reads.saturating_sub(1);
     }
@@ -32,7 +39,8 @@ impl KernelInode {
         self.caching.acl_reads > 0
     }
 
-    /// The kernel itself raises its size to the end of a write of this mount.
+    /// Record a write of this mount, to whose end the kernel itself raises its size. If that is the end of the file,
+    /// the kernel has caught up with the growth. If it lies beyond, the kernel's size is too large.
     pub fn note_write_end(&mut self, end: u64) {
         let size = DecisiveAttributes::of(&self.newest).size;
         if end > size {
@@ -42,23 +50,25 @@ impl KernelInode {
         }
     }
 
-    /// As [`KernelInode::learn`], for a `chmod` or `chown` of this mount. The kernel takes the reply before the call returns.
-    pub fn learn_from_setattr(
-        &mut self,
-        changed: &Attributes,
-        AttributeChanges { mode, uid, gid, .. }: &AttributeChanges,
-    ) {
+    /// As [`KernelInode::learn`], for a `chmod` or `chown` of this mount. The kernel accepts the reply before the call
+    /// returns. So the attributes stay steady, unless something other than the requested `changes` has changed too.
+    pub fn learn_from_setattr(&mut self, changed: &Attributes, changes: &AttributeChanges) {
         let old = self.newest;
         let steadiness = self.caching.steadiness;
         self.learn(changed);
-        let permissions = (mode.unwrap_or(old.mode), uid.unwrap_or(old.uid), gid.unwrap_or(old.gid));
-        if DecisiveAttributes::of(&self.newest) == (DecisiveAttributes { permissions, ..DecisiveAttributes::of(&old) })
-        {
+
+        let permissions = Permissions {
+            mode: changes.mode.unwrap_or(old.mode),
+            uid: changes.uid.unwrap_or(old.uid),
+            gid: changes.gid.unwrap_or(old.gid),
+        };
+        let expected = DecisiveAttributes { permissions, ..DecisiveAttributes::of(&old) };
+        if DecisiveAttributes::of(&self.newest) == expected {
             self.caching.steadiness = steadiness;
         }
     }
 
-    /// The kernel may keep the old attributes instead of the new ones.
+    /// Record that the kernel may keep the `old` attributes instead of the `new` ones.
     pub(super) fn note_difference(&mut self, old: DecisiveAttributes, new: DecisiveAttributes) {
         if old == new {
             return;

@@ -1,4 +1,9 @@
-//! The [grants](super::grants) of a mount, with the kernel's clock and its threads.
+//! Waits for the end of names that the kernel has cached.
+//!
+//! A [grant](super::grants) records that a reply has let the kernel cache a name. The cache time begins only when the
+//! thread processes that reply, which the kernel does not report. So this file looks for a proof: the thread sends its
+//! next request, or [`/proc` shows its progress](crate::callers::threads). From then on, the grant expires by the
+//! kernel's clock.
 
 use super::grants::{CachedName, GrantId, NameGrants, Requester};
 use super::policy::Policy;
@@ -23,6 +28,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(1);
 /// A shorter wait costs about as much as the change itself, and does not count for the [`Policy`].
 const SHORT_WAIT_TIME: Duration = Duration::from_millis(10);
 
+/// The names that the kernel of one mount may have cached.
 pub struct CachedNames {
     /// How long the kernel may cache a name.
     pub time: Duration,
@@ -33,12 +39,14 @@ pub struct CachedNames {
 struct NamesState {
     grants: NameGrants,
     policy: Policy,
-    /// The grants for which the next confirmation of changes must wait.
+    /// The grants whose names another client is changing. The mount confirms the change when they have ended.
     awaited: Vec<GrantId>,
+    /// The task [`CachedNames::sweep`] is running.
     is_sweeping: bool,
 }
 
-/// Its drop records that the caller's reply was sent. A panic sends a reply too, and a grant must still expire then.
+/// A guard that records, when it is dropped, that the caller's reply was sent. A panic sends a reply too, and a grant
+/// must still expire then.
 pub struct Sending {
     names: Arc<CachedNames>,
     caller: Caller,
@@ -54,16 +62,19 @@ impl CachedNames {
     /// `None`: this process cannot observe its callers, or the kernel's ticks are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
-        // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`), and the mount may
-        // notice the end a tick later.
+        // The kernel counts a name's time in ticks. A name is still valid during the tick in which its time ends
+        // (`fuse_dentry_revalidate`), and the mount may notice the end a tick later.
         let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(2 * tick + POLL_PAUSE)?);
         let ticks = longest.as_nanos().checked_div(tick.as_nanos())? as u32;
-        // The kernel rounds up.
+        // Half a tick less, because the kernel rounds up to whole ticks.
         let time = (tick * ticks).checked_sub(tick / 2)?;
-        let state = NamesState { grants: NameGrants::new(tick * (ticks + 1)), ..NamesState::default() };
+        let lifetime = tick * (ticks + 1);
+
+        let state = NamesState { grants: NameGrants::new(lifetime), ..NamesState::default() };
         proc::is_own().then(|| Arc::new(CachedNames { time, state: Mutex::new(state) }))
     }
 
+    /// Lock the grants, without those that have expired.
     pub fn grants(&self) -> MappedMutexGuard<'_, NameGrants> {
         MutexGuard::map(self.lock_and_expire(), |state| &mut state.grants)
     }
@@ -76,20 +87,21 @@ impl CachedNames {
     pub fn grant(self: &Arc<Self>, name: CachedName, caller: Caller) -> Option<GrantId> {
         let requester = requester(caller)?;
         let mut state = self.lock_and_expire();
-        if !std::mem::replace(&mut state.is_sweeping, true) {
+        if !state.is_sweeping {
+            state.is_sweeping = true;
             tokio::spawn(self.clone().sweep());
         }
         state.grants.add(name, requester)
     }
 
-    /// See [`NameGrants::end_with_reply`]. If the mount cannot see the caller, the names only expire.
+    /// End these grants when the caller has processed its reply. If the mount cannot see the caller, they only expire.
     pub fn end_with_reply(&self, ids: Vec<GrantId>, caller: Caller) {
         if let Some(requester) = requester(caller) {
             self.grants().end_with_reply(ids, requester);
         }
     }
 
-    /// This thread waits for the reply to a new request.
+    /// This thread has sent a new request, which proves that it has processed its last reply.
     pub fn note_request(&self, tid: u32) {
         self.state.lock().grants.note_request(tid, now());
     }
@@ -98,22 +110,27 @@ impl CachedNames {
         Sending { names: self.clone(), caller }
     }
 
-    /// These objects are about to change. `None`: any, and the lease may have ended.
+    /// These objects are about to change, so the names among them are in doubt. `None`: any object may change, and the
+    /// lease may have ended.
     pub fn touch(&self, objects: Option<&[Object]>) {
         let mut grants = self.grants();
-        let ids = named(&grants, objects);
+        let ids = grants_of_names(&grants, objects);
         grants.doubt(&ids);
     }
 
-    /// It is another client that changes these objects. Returns the directories in which the name of a changing inode is
-    /// cached: without a lookup, nothing would bring the kernel a new owner or ACL.
+    /// Another client changes these objects. Its change must [wait](CachedNames::wait_for_touched) for the cached names
+    /// among them.
+    ///
+    /// The cached name of a changing inode is in doubt too: without a lookup, nothing would bring the kernel a new
+    /// owner or ACL. Returns the directories with such names, whose cached attributes must be dropped.
     pub fn touch_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
-        *awaited = named(grants, objects);
+        *awaited = grants_of_names(grants, objects);
         let Some(objects) = objects else { return Vec::new() };
         for id in awaited {
             policy.note_contention(id.parent, Instant::now());
         }
+
         let mut doubted = Vec::new();
         for object in objects {
             if let Object::Inode(ino) = object {
@@ -132,7 +149,7 @@ impl CachedNames {
         let _ = timeout(STALLED_THREAD_TIME, self.wait_until_ended(ids)).await;
     }
 
-    /// Wait until the kernel caches no name in this directory, and keep it so for some time.
+    /// Wait until the kernel caches no name in this directory. It then gets no new ones there for some time.
     pub async fn vacate(&self, directory: Ino) {
         self.policy().note_contention(directory, Instant::now());
         let ids = self.grants().in_directory(directory);
@@ -144,22 +161,27 @@ impl CachedNames {
         self.wait_while(ids, |grants, id| grants.get(id).is_some()).await;
     }
 
-    /// Wait until the time of these names has begun.
+    /// Wait until the threads have processed the replies with these names, so that their cache time has begun.
     pub async fn wait_until_processed(&self, ids: Vec<GrantId>) {
         self.wait_while(ids, NameGrants::is_unprocessed).await;
     }
 
+    /// Wait until none of these grants `is_awaited` any more. Meanwhile, look for the progress of their threads.
     async fn wait_while(&self, mut ids: Vec<GrantId>, is_awaited: fn(&NameGrants, GrantId) -> bool) {
         let begun = Instant::now();
+        // For each request, the state of its thread when this wait first looked. `None`: the thread slept.
         let mut first_seen = HashMap::new();
         while !ids.is_empty() {
             let unprocessed = self.grants().unprocessed(|id| ids.contains(id));
-            for requester @ Requester { thread, arrived } in unprocessed {
+            for requester in unprocessed {
+                let Requester { thread, arrived } = requester;
                 let awake = first_seen.entry((thread.tid, arrived)).or_insert_with(|| Awake::of(thread.tid));
-                if !awake.as_ref().is_some_and(Awake::may_be_stalled) || thread.has_processed_reply(LATE_TIME) {
+                let may_be_stalled = awake.as_ref().is_some_and(Awake::may_be_stalled);
+                if !may_be_stalled || thread.has_processed_reply(LATE_TIME) {
                     self.grants().note_processed(requester, now());
                 }
             }
+
             if begun.elapsed() >= SHORT_WAIT_TIME {
                 self.policy().note_wait(begun, Instant::now());
             }
@@ -170,7 +192,8 @@ impl CachedNames {
         }
     }
 
-    /// Without this, a change would wait for a name that a sleeping thread has looked up long ago.
+    /// Look regularly for threads that have processed their reply, until no grant is left. Otherwise the cache time
+    /// would not begin for a thread that sends no further request, and a change much later would wait for its name.
     async fn sweep(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -188,7 +211,8 @@ impl CachedNames {
         }
     }
 
-    /// The state without the names that have expired. Ticks can be late, and only the coarse clock follows them.
+    /// Lock the state, and remove the names that have expired. The kernel expires names by ticks, which can be late.
+    /// Only the coarse clock follows those ticks.
     fn lock_and_expire(&self) -> MutexGuard<'_, NamesState> {
         let mut state = self.state.lock();
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
@@ -197,7 +221,7 @@ impl CachedNames {
 }
 
 /// The grants of the names among these objects. `None`: all.
-fn named(grants: &NameGrants, objects: Option<&[Object]>) -> Vec<GrantId> {
+fn grants_of_names(grants: &NameGrants, objects: Option<&[Object]>) -> Vec<GrantId> {
     let of_object = |object: &Object| match object {
         Object::Name(parent, name) => grants.of_name(*parent, name),
         Object::Inode(_) => Vec::new(),

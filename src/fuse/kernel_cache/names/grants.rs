@@ -1,4 +1,13 @@
-//! The names that the kernel may have cached. Nothing here reads a clock, so a model can drive it.
+//! The names that the kernel may have cached. A *grant* records one reply that lets the kernel cache a name.
+//!
+//! A grant goes through these steps:
+//!
+//! 1. It is added before the reply is sent. It has no expiry yet, because the kernel counts the cache time from when
+//!    the thread processes the reply.
+//! 2. The mount learns that the thread has processed the reply, usually by its next request. The grant gets its expiry.
+//! 3. The grant expires. It ends earlier if this mount removes or renames the name, and the kernel has processed that.
+//!
+//! Nothing here reads a clock, so a model can drive it. Times are durations on the kernel's monotonic clock.
 
 use crate::callers::threads::Progress;
 use keelfs_fs::{Ino, Location, Name};
@@ -18,7 +27,7 @@ pub struct CachedName {
     pub found: Option<Ino>,
 }
 
-/// In this order, the grants of one directory are adjacent, and so are those of one name.
+/// Identifies a grant. In the order of the fields, the grants of one directory are adjacent, as are those of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GrantId {
     pub parent: Ino,
@@ -35,32 +44,37 @@ pub struct Requester {
 
 struct Grant {
     name: CachedName,
-    /// `None`: the reply may be unprocessed.
+    /// `None`: the reply may be unprocessed, so the cache time may not have begun.
     expires: Option<Duration>,
 }
 
 /// A reply that its thread may not have processed yet.
 struct Reply {
     requester: Requester,
-    /// Until then the thread sleeps, which would pass for having processed the reply.
+    /// Until the reply is sent, the thread sleeps. That sleep does not prove that it has processed the reply.
     is_sent: bool,
     effect: Effect,
 }
 
+/// What happens when a thread processes its reply.
 enum Effect {
+    /// The cache time of this name begins.
     Caches(GrantId),
     /// The reply to a change, after which the kernel removes or moves these names itself.
     Ends(Vec<GrantId>),
 }
 
+/// All grants of one mount, and the replies that will begin or end their cache time.
 #[derive(Default)]
 pub struct NameGrants {
     grants: BTreeMap<GrantId, Grant>,
+    /// An index of `grants`, by the inode that the name leads to.
     by_inode: BTreeSet<(Ino, GrantId)>,
+    /// An index of `grants`, by expiry. It may still contain grants that have ended earlier.
     by_expiry: BTreeSet<(Duration, GrantId)>,
-    /// The name or its inode may have changed.
+    /// The grants that are in doubt: the name or its inode may have changed.
     doubted: BTreeSet<GrantId>,
-    /// By thread.
+    /// The unprocessed reply of each thread.
     replies: HashMap<u32, Reply>,
     last_number: u64,
     /// The longest time for which the kernel uses a name after the reply was processed.
@@ -96,7 +110,8 @@ impl NameGrants {
         Some(id)
     }
 
-    /// A rename gives the remaining time of a name to the new name. The reply with that time must have been processed.
+    /// Add a grant for the target of a rename, to which the kernel gives the remaining time of the old name. `None`:
+    /// the old grant has ended, has no expiry yet, or is for a name that does not exist.
     pub fn copy(&mut self, id: GrantId, to: &Location) -> Option<GrantId> {
         let grant = self.grants.get(&id)?;
         let expires = grant.expires?;
@@ -121,13 +136,16 @@ impl NameGrants {
         self.doubted.extend(ids);
     }
 
+    /// Record that the reply was sent to the request of this thread that `arrived` then.
     pub fn note_sent(&mut self, tid: u32, arrived: Instant) {
         if let Some(reply) = self.replies.get_mut(&tid).filter(|reply| reply.requester.arrived == arrived) {
             reply.is_sent = true;
         }
     }
 
-    pub fn note_processed(&mut self, Requester { thread, arrived }: Requester, now: Duration) {
+    /// Record that the reply to this request was processed, unless its thread has sent a later request meanwhile.
+    pub fn note_processed(&mut self, requester: Requester, now: Duration) {
+        let Requester { thread, arrived } = requester;
         if self.replies.get(&thread.tid).is_some_and(|reply| reply.requester.arrived == arrived) {
             self.note_request(thread.tid, now);
         }
@@ -137,7 +155,11 @@ impl NameGrants {
     pub fn note_request(&mut self, tid: u32, now: Duration) {
         match self.replies.remove(&tid).map(|reply| reply.effect) {
             Some(Effect::Caches(id)) => self.set_expiry(id, now + self.lifetime),
-            Some(Effect::Ends(ids)) => ids.into_iter().for_each(|id| self.remove(id)),
+            Some(Effect::Ends(ids)) => {
+                for id in ids {
+                    self.remove(id);
+                }
+            }
             None => {}
         }
     }
@@ -153,7 +175,9 @@ impl NameGrants {
     fn insert(&mut self, name: CachedName) -> GrantId {
         self.last_number += 1;
         let id = GrantId::new(name.at.parent, &name.at.name, self.last_number);
-        self.by_inode.extend(name.found.map(|ino| (ino, id)));
+        if let Some(ino) = name.found {
+            self.by_inode.insert((ino, id));
+        }
         self.grants.insert(id, Grant { name, expires: None });
         id
     }
@@ -213,7 +237,7 @@ impl NameGrants {
         ids
     }
 
-    /// Who was sent a reply about one of the wanted grants, and may not have processed it.
+    /// The requests whose reply about a wanted grant was sent, but may not have been processed.
     pub fn unprocessed(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
         let is_about_wanted = |reply: &&Reply| match &reply.effect {
             Effect::Caches(id) => is_wanted(id),

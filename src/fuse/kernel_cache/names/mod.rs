@@ -1,13 +1,18 @@
-//! The kernel may cache names that programs use again and again, for 40 ms. That saves most requests of a path.
+//! Lets the kernel cache the names that programs use again and again, for 40 ms. That saves most requests of a path.
 //!
-//! No notification for names is safe, so a cached name can only expire. A change by another client waits for that: the
-//! mount confirms the change to its node only then.
+//! The mount cannot safely make the kernel drop a name, so a cached name can only expire. For example, the kernel has
+//! cached `etc/app.conf`, and another mount renames a new file to that name. This mount hears of the rename, waits
+//! until the name has expired, and only then confirms the change to its node. The rename completes after that.
 //!
-//! But the time of a name counts from when the thread processes the reply, and a stalled thread can outlast any lease. So
-//! safety does not depend on that wait. Before the kernel uses a name, it checks the permission to search the parent.
-//! While a name is in doubt, the kernel may not cache the parent's attributes, and so asks for them. That reply waits
-//! until the name has proved right, or has expired. [`paths`](crate::operations::paths) applies the rules, and
-//! docs/kernel.md lists them.
+//! That wait is not enough. The 40 ms count from when the thread processes the reply to its lookup, and a stalled
+//! thread can outlast any lease. So correctness depends on a second wait:
+//!
+//! 1. A cached name is *in doubt* once a change of it has been announced.
+//! 2. Before the kernel uses a name, it checks the permission to search the parent. While a name is in doubt, the
+//!    kernel may not cache the parent's attributes, and so must ask for them.
+//! 3. The reply waits until each name in doubt has proved right, or has expired.
+//!
+//! [`paths`](crate::operations::paths) applies the rules to requests, and docs/kernel.md lists them.
 
 mod cached;
 mod grants;

@@ -15,29 +15,35 @@ const CONTENDED_TIME: Duration = Duration::from_secs(60);
 /// If two waits fall within this time, no name at all is cached for this time. So waits take at most 2 % of the time.
 const PAUSE_TIME: Duration = Duration::from_secs(5);
 
+/// Remembers recent lookups and changes, to cache only names that are in use and that no other client changes.
 #[derive(Default)]
 pub struct Policy {
     /// The hashes of recent lookups.
     looked_up: Expiring<u64, ()>,
+    /// The inodes that other clients have changed within [`QUIET_TIME`].
     changed_by_others: Expiring<Ino, ()>,
+    /// The directories in which a change has had to wait for a name.
     contended: Expiring<Ino, ()>,
     last_wait_end: Option<Instant>,
+    /// Until this time, no name at all is cached.
     paused_until: Option<Instant>,
 }
 
 impl Policy {
     /// Record a lookup. Returns whether its result should be cached.
-    pub fn note_lookup(&mut self, CachedName { at, found }: &CachedName, now: Instant) -> bool {
+    pub fn note_lookup(&mut self, name: &CachedName, now: Instant) -> bool {
+        let CachedName { at, found } = name;
         let hash = xxh3_64_with_seed(at.name.as_bytes(), at.parent.0);
         let is_reused = self.looked_up.get_at(&hash, now).is_some();
         self.looked_up.insert(hash, (), now + REUSE_TIME);
+        if !is_reused {
+            return false;
+        }
+
         let is_quiet = |ino| self.changed_by_others.get_at(&ino, now).is_none();
+        let are_both_quiet = is_quiet(at.parent) && found.is_none_or(is_quiet);
         let is_paused = self.paused_until > Some(now);
-        is_reused
-            && is_quiet(at.parent)
-            && found.is_none_or(is_quiet)
-            && !self.is_contended(at.parent, now)
-            && !is_paused
+        are_both_quiet && !is_paused && !self.is_contended(at.parent, now)
     }
 
     pub fn is_contended(&self, directory: Ino, now: Instant) -> bool {
@@ -52,9 +58,11 @@ impl Policy {
         self.contended.insert(directory, (), now + CONTENDED_TIME);
     }
 
-    /// Somebody has been waiting for a name since this time. Waits that overlap count as one.
+    /// Record that somebody has been waiting for a name since `begun`. A second wait soon after the first pauses all
+    /// caching. Waits that overlap count as one.
     pub fn note_wait(&mut self, begun: Instant, now: Instant) {
-        if self.last_wait_end.is_some_and(|last| last < begun && begun < last + PAUSE_TIME) {
+        let is_second_wait = self.last_wait_end.is_some_and(|last| last < begun && begun < last + PAUSE_TIME);
+        if is_second_wait {
             self.paused_until = Some(now + PAUSE_TIME);
         }
         self.last_wait_end = Some(now);
