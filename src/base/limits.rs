@@ -42,7 +42,7 @@ pub const SESSIONS_MAX: usize = 10_000;
 /// Longest label of a session, in bytes.
 pub const SESSION_LABEL_BYTES_MAX: usize = 255;
 /// Longest path of a directory to which a key can be limited, in bytes. The certificate contains it.
-pub const KEY_PATH_BYTES_MAX: usize = 1024;
+pub const SCOPE_PATH_BYTES_MAX: usize = 1024;
 /// Longest name of a member, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 255;
 /// Highest number of names of ephemeral inodes that are removed by the entry that ends their session (a directory
@@ -239,3 +239,7 @@ const _: () = assert!(
 const _: () = assert!(FUSE_REQUESTS_MAX > BODY_BYTES_MAX / FUSE_REQUEST_DATA_BYTES + 1);
 const _: () = assert!(APPEND_BYTES_MAX + BODY_BYTES_MAX <= FRAME_BODY_BYTES_MAX);
 const _: () = assert!((BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64 * 8 < SEGMENT_BYTES);
+
+// Released names.
+#[doc(hidden)]
+pub use SCOPE_PATH_BYTES_MAX as KEY_PATH_BYTES_MAX;

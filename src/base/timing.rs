@@ -129,9 +129,9 @@ const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 /// The longest time between two renewals of a session.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The same for a mount at rest, whose session holds nothing.
-pub const REST_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
+pub const IDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
 /// A mount at rest that is silent for longer may have failed. This is also the longest time between two ticks.
-pub const REST_TIME_MAX: Duration = Duration::from_secs(150);
+pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long one renewal may take.
 pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
 /// The longest time without a new log entry while a session or a file can expire soon.
@@ -147,8 +147,8 @@ const _: () = assert!(4 * ns(KEEP_ALIVE_INTERVAL) < SESSION_TTL_NS);
 const _: () = assert!(ns(TRY_TIME) < ns(KEEP_ALIVE_TIME));
 const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(COMMIT_BREAK_TIME));
 const _: () = assert!(ns(ALL_RENEWED_TIME) < SESSION_TTL_NS);
-const _: () = assert!(ns(REST_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(REST_TIME_MAX));
-const _: () = assert!(2 * ns(REST_TIME_MAX) + SESSION_TTL_NS < COURTESY_NS);
+const _: () = assert!(ns(IDLE_RENEWAL_INTERVAL) + ns(KEEP_ALIVE_TIME) < ns(IDLE_SILENCE_MAX));
+const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing
 
@@ -215,3 +215,7 @@ pub const FULL_RAFT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
 pub const FULL_RECLAIM_TIME: Duration = Duration::from_secs(40);
 
 const _: () = assert!(ns(FULL_RAFT_SNAPSHOT_INTERVAL) < ns(FULL_RECLAIM_TIME));
+
+// Released names.
+#[doc(hidden)]
+pub use {IDLE_RENEWAL_INTERVAL as REST_RENEWAL_INTERVAL, IDLE_SILENCE_MAX as REST_TIME_MAX};
