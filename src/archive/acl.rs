@@ -9,7 +9,7 @@ const TAGS: [(&str, u8, u8); 4] = [("user", 1, 2), ("group", 4, 8), ("mask", 16,
 const BITS: [(u8, char); 3] = [(4, 'r'), (2, 'w'), (1, 'x')];
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
 
-/// Ids stay numbers.
+/// AclParser stay numbers.
 pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
     for entry in list.get(VERSION.len()..)?.chunks_exact(8) {
@@ -24,9 +24,9 @@ pub fn text(list: &[u8]) -> Option<Vec<u8>> {
 
 /// The ids of the users and groups of this machine that were looked up.
 #[derive(Default)]
-pub struct Ids(std::collections::HashMap<(&'static str, String), u32>);
+pub struct AclParser(std::collections::HashMap<(&'static str, String), u32>);
 
-impl Ids {
+impl AclParser {
     /// Parse a list. GNU tar writes names instead of ids; bsdtar adds the id as a fourth part.
     pub fn parse(&mut self, text: &[u8]) -> Result<Vec<u8>> {
         let text = String::from_utf8_lossy(text);

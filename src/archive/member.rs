@@ -1,9 +1,9 @@
 //! The meaning of the headers of one member.
 
-use super::acl::Ids;
+use super::acl::AclParser;
 use super::header::{self, Field, Header};
-use super::record::{self, Record, number, parse_time};
-use super::types::{Content, DAMAGED, Kind, Listed, Member, PIECES, Result, Segment, XATTR};
+use super::record::{self, PaxRecord, number, parse_time};
+use super::types::{Content, DAMAGED, ListedName, Member, MemberKind, PIECES, Result, Segment, XATTR};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use bytes::Bytes;
 use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
@@ -17,13 +17,13 @@ const PATH_BYTES_MAX: usize = 1 << 20;
 pub struct Headers<'a> {
     pub header: &'a Header,
     /// The last one with a key counts.
-    pub records: Vec<Record<'a>>,
+    pub records: Vec<PaxRecord<'a>>,
     pub long_name: Option<Vec<u8>>,
     pub long_link: Option<Vec<u8>>,
 }
 
 /// Where the map of a file with holes is.
-pub enum Map {
+pub enum SparseMap {
     /// There are no holes.
     None,
     /// The old format of GNU tar: in the header, and in further blocks.
@@ -62,16 +62,16 @@ impl Headers<'_> {
         }
     }
 
-    pub fn map(&self) -> Result<Map> {
-        let is_piece = |record: &&Record| matches!(record.key, b"GNU.sparse.offset" | b"GNU.sparse.numbytes");
+    pub fn map(&self) -> Result<SparseMap> {
+        let is_piece = |record: &&PaxRecord| matches!(record.key, b"GNU.sparse.offset" | b"GNU.sparse.numbytes");
         Ok(match (self.value("GNU.sparse.major"), self.value("GNU.sparse.map")) {
-            _ if self.header.flag() == b'S' => Map::InHeader,
-            (Some(b"1"), _) => Map::BeforeData,
-            (_, Some(list)) => Map::InRecords(numbers(list)?),
-            _ if self.value("GNU.sparse.size").is_none() => Map::None,
+            _ if self.header.flag() == b'S' => SparseMap::InHeader,
+            (Some(b"1"), _) => SparseMap::BeforeData,
+            (_, Some(list)) => SparseMap::InRecords(numbers(list)?),
+            _ if self.value("GNU.sparse.size").is_none() => SparseMap::None,
             _ => {
                 let pieces = self.records.iter().filter(is_piece).map(|record| number(record.value));
-                Map::InRecords(pieces.collect::<Option<_>>().ok_or(DAMAGED)?)
+                SparseMap::InRecords(pieces.collect::<Option<_>>().ok_or(DAMAGED)?)
             }
         })
     }
@@ -99,25 +99,27 @@ impl Headers<'_> {
     }
 
     /// The kind of a member without data. `None`: it is a file.
-    pub fn kind(&self, is_increment: bool) -> Result<Option<Kind>> {
+    pub fn kind(&self, is_increment: bool) -> Result<Option<MemberKind>> {
         let link = || {
             let extended = self.value("linkpath").or(self.long_link.as_deref());
             extended.unwrap_or(self.header.text(header::LINK))
         };
         Ok(Some(match self.header.flag() {
             // So v7 marks a directory.
-            0 | b'0' if self.name().ends_with(b"/") => Kind::Directory { names: None },
+            0 | b'0' if self.name().ends_with(b"/") => MemberKind::Directory { names: None },
             0 | b'0' | b'7' | b'S' => return Ok(None),
-            b'1' => Kind::Link { to: path(link()).map_err(|why| format!("it is a link to a name of which {why}"))? },
-            b'2' if (1..=SYMLINK_BYTES_MAX).contains(&link().len()) => Kind::Symlink { target: link().to_vec() },
+            b'1' => {
+                MemberKind::Link { to: path(link()).map_err(|why| format!("it is a link to a name of which {why}"))? }
+            }
+            b'2' if (1..=SYMLINK_BYTES_MAX).contains(&link().len()) => MemberKind::Symlink { target: link().to_vec() },
             b'2' => return Err(format!("the target of a symbolic link has 1 to {SYMLINK_BYTES_MAX} bytes")),
-            b'3' => Kind::CharDevice { rdev: self.device()? },
-            b'4' => Kind::BlockDevice { rdev: self.device()? },
+            b'3' => MemberKind::CharDevice { rdev: self.device()? },
+            b'4' => MemberKind::BlockDevice { rdev: self.device()? },
             b'5' | b'D' => {
                 let names = self.value("GNU.dumpdir").filter(|_| is_increment);
-                Kind::Directory { names: names.map(decode_names).transpose()? }
+                MemberKind::Directory { names: names.map(decode_names).transpose()? }
             }
-            b'6' => Kind::Fifo,
+            b'6' => MemberKind::Fifo,
             b'M' => return Err("it continues another volume; extract all volumes with tar".into()),
             other => return Err(format!("its type '{}' is unknown", other.escape_ascii())),
         }))
@@ -129,7 +131,7 @@ impl Headers<'_> {
         libc::makedev(major, minor).try_into().map_err(|_| format!("Linux has no device {major}:{minor}"))
     }
 
-    pub fn member(&self, kind: Kind, ids: &mut Ids) -> Result<Member> {
+    pub fn member(&self, kind: MemberKind, acl_parser: &mut AclParser) -> Result<Member> {
         let seconds = || Some(Timestamp { seconds: self.header.number(header::MTIME)?, nanos: 0 });
         let mtime = self.value("mtime").map_or_else(seconds, parse_time).ok_or("its time is invalid")?;
         Ok(Member {
@@ -140,12 +142,12 @@ impl Headers<'_> {
             gid: self.integer("gid", header::GID)?,
             atime: self.value("atime").map_or(Some(mtime), parse_time).ok_or("its time is invalid")?,
             mtime,
-            xattrs: self.xattrs(ids)?,
+            xattrs: self.xattrs(acl_parser)?,
         })
     }
 
-    fn xattrs(&self, ids: &mut Ids) -> Result<Vec<(Bytes, Bytes)>> {
-        let xattr = |record: &Record| {
+    fn xattrs(&self, acl_parser: &mut AclParser) -> Result<Vec<(Bytes, Bytes)>> {
+        let xattr = |record: &PaxRecord| {
             let name = record::unescaped(record.key.strip_prefix(XATTR.as_bytes())?);
             Some((Bytes::from(name), Bytes::copy_from_slice(record.value)))
         };
@@ -161,7 +163,7 @@ impl Headers<'_> {
         }
         for (key, kind) in [("SCHILY.acl.access", AclKind::Access), ("SCHILY.acl.default", AclKind::Default)] {
             if let Some(text) = self.value(key).filter(|_| !names.contains(kind.name())) {
-                xattrs.push((kind.name().into(), ids.parse(text)?.into()));
+                xattrs.push((kind.name().into(), acl_parser.parse(text)?.into()));
             }
         }
         Ok(xattrs)
@@ -199,10 +201,12 @@ fn segments(map: &[u64], size: u64) -> Result<Vec<Segment>> {
     Ok(segments)
 }
 
-fn decode_names(bytes: &[u8]) -> Result<Vec<Listed>> {
+fn decode_names(bytes: &[u8]) -> Result<Vec<ListedName>> {
     let names = bytes.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let listed = names.map(|name| match name.split_first() {
-        Some((kind @ (b'D' | b'Y' | b'N'), name)) => Ok(Listed { name: name.to_vec(), is_directory: *kind == b'D' }),
+        Some((kind @ (b'D' | b'Y' | b'N'), name)) => {
+            Ok(ListedName { name: name.to_vec(), is_directory: *kind == b'D' })
+        }
         _ => Err(DAMAGED.into()),
     });
     listed.collect()

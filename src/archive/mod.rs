@@ -37,5 +37,9 @@ mod writer;
 
 pub use compression::Compression;
 pub use reader::{Item, Reader};
-pub use types::{Content, FORMAT, Kind, Listed, Member, SavedSchedule, Segment, Start};
+pub use types::{Content, FORMAT, ListedName, Member, MemberKind, SavedSchedule, Segment, Start};
 pub use writer::Writer;
+
+// Former names, which other modules still use.
+#[doc(hidden)]
+pub use MemberKind as Kind;

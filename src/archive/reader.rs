@@ -1,12 +1,12 @@
 //! Reads an archive, and verifies that it is complete. Of a backup, it also verifies the checksum.
 
-use super::acl::Ids;
+use super::acl::AclParser;
 use super::compression;
 use super::error::ReadError::{self, Truncated};
 use super::header::{self, BLOCK_BYTES, Header, before_nul};
-use super::member::{Headers, Map};
-use super::record::{self, Record, number};
-use super::types::{DAMAGED, END, End, FORMAT, Kind, Member, START, Segment, Start};
+use super::member::{Headers, SparseMap};
+use super::record::{self, PaxRecord, number};
+use super::types::{DAMAGED, END, End, FORMAT, Member, MemberKind, START, Segment, Start};
 use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_base::text::printable;
@@ -53,7 +53,7 @@ pub struct Reader {
     members: u64,
     bytes: u64,
     globals: BTreeMap<Vec<u8>, Vec<u8>>,
-    ids: Ids,
+    acl_parser: AclParser,
     /// Of the current file: what was not read yet of its parts in the archive, and of its data, which these contain.
     parts: VecDeque<Segment>,
     data: VecDeque<Segment>,
@@ -66,7 +66,7 @@ impl Reader {
 
     fn read_start(input: Box<dyn Read + Send>) -> Result<Reader> {
         let input = compression::decoded(input)?;
-        let (hash, globals, ids, parts, data) = Default::default();
+        let (hash, globals, acl_parser, parts, data) = Default::default();
         let mut reader = Reader {
             input,
             start: None,
@@ -76,7 +76,7 @@ impl Reader {
             members: 0,
             bytes: 0,
             globals,
-            ids,
+            acl_parser,
             parts,
             data,
         };
@@ -127,7 +127,7 @@ impl Reader {
                 b'V' => drop(self.extended(&header)?),
                 _ => {
                     let globals = self.globals.clone();
-                    let globals = globals.iter().map(|(key, value)| Record { key, value });
+                    let globals = globals.iter().map(|(key, value)| PaxRecord { key, value });
                     let records = globals.chain(record::decode(&records).ok_or(DAMAGED)?).collect();
                     let headers = Headers { header: &header, records, long_name, long_link };
                     return self.member(&headers).map(Some).map_err(|why| of_member(&headers.name(), why));
@@ -163,16 +163,16 @@ impl Reader {
                 }
             }
             self.skip(stored)?;
-            return Ok(Item::Member(headers.member(kind, &mut self.ids)?, None));
+            return Ok(Item::Member(headers.member(kind, &mut self.acl_parser)?, None));
         }
         let map = match headers.map()? {
-            Map::None => None,
-            Map::InHeader => Some(self.map_in_header(headers.header)?),
-            Map::InRecords(map) => Some(map),
-            Map::BeforeData => Some(self.map_before_data(&mut stored)?),
+            SparseMap::None => None,
+            SparseMap::InHeader => Some(self.map_in_header(headers.header)?),
+            SparseMap::InRecords(map) => Some(map),
+            SparseMap::BeforeData => Some(self.map_before_data(&mut stored)?),
         };
         let (content, parts) = headers.content(map, stored)?;
-        let member = headers.member(Kind::File(content.clone()), &mut self.ids)?;
+        let member = headers.member(MemberKind::File(content.clone()), &mut self.acl_parser)?;
         if content.segments.is_none() && stored <= BODY_BYTES_MAX as u64 {
             return Ok(Item::Member(member, Some(self.take(stored)?.into())));
         }

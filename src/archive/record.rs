@@ -5,14 +5,14 @@ use keelfs_fs::Timestamp;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Record<'a> {
+pub struct PaxRecord<'a> {
     pub key: &'a [u8],
     pub value: &'a [u8],
 }
 
-pub fn encode<'a>(records: impl IntoIterator<Item = Record<'a>>) -> Vec<u8> {
+pub fn encode<'a>(records: impl IntoIterator<Item = PaxRecord<'a>>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for Record { key, value } in records {
+    for PaxRecord { key, value } in records {
         // The space, the equals sign, and the newline. The length includes its own digits.
         let rest = key.len() + value.len() + 3;
         let mut length = rest + 1;
@@ -30,7 +30,7 @@ pub fn encode<'a>(records: impl IntoIterator<Item = Record<'a>>) -> Vec<u8> {
 }
 
 /// `None`: these are no records.
-pub fn decode(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
+pub fn decode(mut bytes: &[u8]) -> Option<Vec<PaxRecord<'_>>> {
     let mut records = Vec::new();
     // Some programs count their padding.
     while bytes.iter().any(|byte| *byte != 0) {
@@ -38,7 +38,7 @@ pub fn decode(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
         let length = number(&bytes[..space])? as usize;
         let record = bytes.get(space + 1..length)?.strip_suffix(b"\n")?;
         let equals = record.iter().position(|byte| *byte == b'=')?;
-        records.push(Record { key: &record[..equals], value: &record[equals + 1..] });
+        records.push(PaxRecord { key: &record[..equals], value: &record[equals + 1..] });
         bytes = &bytes[length..];
     }
     Some(records)
@@ -104,7 +104,7 @@ mod tests {
     fn records_include_the_length_of_their_length() {
         for length in [0, 1, 90, 91, 92, 93, 94, 95, 990, 991, 992, 993, 9990] {
             let value = vec![b'\n'; length];
-            let records = [Record { key: b"k", value: &value }, Record { key: b"", value: b"=" }];
+            let records = [PaxRecord { key: b"k", value: &value }, PaxRecord { key: b"", value: b"=" }];
             assert_eq!(decode(&encode(records)).unwrap(), records);
         }
         for damaged in [&b"5 a=b"[..], b"9 a=b\n", b"a=b\n", b"6 abc\n", b" a=b\n"] {

@@ -69,7 +69,7 @@ fn a_size_that_no_file_can_have_is_refused() {
     };
     let mut archive = Vec::new();
     let (mut writer, time) = (Writer::new(&mut archive, &start).unwrap(), Timestamp::default());
-    let (path, kind) = (b"file".to_vec(), Kind::File(Content { size: 1 << 62, segments: None }));
+    let (path, kind) = (b"file".to_vec(), MemberKind::File(Content { size: 1 << 62, segments: None }));
     writer
         .member(&Member { path, kind, mode: 0, uid: 0, gid: 0, atime: time, mtime: time, xattrs: Vec::new() })
         .unwrap();

@@ -61,7 +61,7 @@ pub struct End {
 pub struct Member {
     /// Valid names with `/` between them. The directory that was saved has the empty path.
     pub path: Vec<u8>,
-    pub kind: Kind,
+    pub kind: MemberKind,
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
@@ -71,12 +71,12 @@ pub struct Member {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MemberKind {
     /// The data follows.
     File(Content),
     /// In an increment, `names` lists all entries of the directory.
     Directory {
-        names: Option<Vec<Listed>>,
+        names: Option<Vec<ListedName>>,
     },
     Symlink {
         target: Vec<u8>,
@@ -96,7 +96,7 @@ pub enum Kind {
 
 /// A name in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Listed {
+pub struct ListedName {
     pub name: Vec<u8>,
     pub is_directory: bool,
 }

@@ -2,8 +2,8 @@
 
 use super::acl;
 use super::header::{self, BLOCK_BYTES, Field, Header};
-use super::record::{self, Record};
-use super::types::{Content, END, End, Kind, Listed, Member, PIECES, START, Segment, Start, XATTR};
+use super::record::{self, PaxRecord};
+use super::types::{Content, END, End, ListedName, Member, MemberKind, PIECES, START, Segment, Start, XATTR};
 use keelfs_fs::AclKind;
 use serde::Serialize;
 use std::io::{self, Write};
@@ -62,7 +62,7 @@ impl<'a> Writer<'a> {
 
     fn comment(&mut self, mark: &str, value: &impl Serialize) -> io::Result<()> {
         let text = format!("{mark}{}", serde_json::to_string(value)?);
-        let record = record::encode([Record { key: b"comment", value: text.as_bytes() }]);
+        let record = record::encode([PaxRecord { key: b"comment", value: text.as_bytes() }]);
         self.extended(b'g', &record)
     }
 
@@ -94,15 +94,15 @@ impl Encoded {
         let mut encoded = Encoded { header, records: Vec::new(), long_names: Vec::new(), map: Vec::new() };
         let mut name = [b"./", &member.path[..]].concat();
         match &member.kind {
-            Kind::File(content) => encoded.content(content, &mut name),
-            Kind::Directory { names } => {
+            MemberKind::File(content) => encoded.content(content, &mut name),
+            MemberKind::Directory { names } => {
                 name.extend((!member.path.is_empty()).then_some(b'/'));
                 names.iter().for_each(|names| encoded.add("GNU.dumpdir", encode_names(names)));
             }
-            Kind::Symlink { target } => encoded.text(header::LINK, ("linkpath", b'K'), target),
-            Kind::Link { to } => encoded.text(header::LINK, ("linkpath", b'K'), &[b"./", &to[..]].concat()),
-            Kind::Fifo => {}
-            Kind::CharDevice { rdev } | Kind::BlockDevice { rdev } => {
+            MemberKind::Symlink { target } => encoded.text(header::LINK, ("linkpath", b'K'), target),
+            MemberKind::Link { to } => encoded.text(header::LINK, ("linkpath", b'K'), &[b"./", &to[..]].concat()),
+            MemberKind::Fifo => {}
+            MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => {
                 encoded.header.set_number(header::MAJOR, libc::major((*rdev).into()).into());
                 encoded.header.set_number(header::MINOR, libc::minor((*rdev).into()).into());
             }
@@ -113,7 +113,7 @@ impl Encoded {
     }
 
     fn add(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        self.records.extend(record::encode([Record { key: key.as_ref(), value: value.as_ref() }]));
+        self.records.extend(record::encode([PaxRecord { key: key.as_ref(), value: value.as_ref() }]));
     }
 
     fn number(&mut self, field: Field, key: &str, number: u64) {
@@ -174,15 +174,15 @@ impl Encoded {
     }
 }
 
-fn flag(kind: &Kind) -> u8 {
+fn flag(kind: &MemberKind) -> u8 {
     match kind {
-        Kind::File(_) => b'0',
-        Kind::Link { .. } => b'1',
-        Kind::Symlink { .. } => b'2',
-        Kind::CharDevice { .. } => b'3',
-        Kind::BlockDevice { .. } => b'4',
-        Kind::Directory { .. } => b'5',
-        Kind::Fifo => b'6',
+        MemberKind::File(_) => b'0',
+        MemberKind::Link { .. } => b'1',
+        MemberKind::Symlink { .. } => b'2',
+        MemberKind::CharDevice { .. } => b'3',
+        MemberKind::BlockDevice { .. } => b'4',
+        MemberKind::Directory { .. } => b'5',
+        MemberKind::Fifo => b'6',
     }
 }
 
@@ -198,9 +198,9 @@ fn encode_map(segments: &[Segment], size: u64) -> Vec<u8> {
 }
 
 /// Each name after a letter for its type, followed by a NUL; and another one at the end. GNU tar expects them in order.
-fn encode_names(names: &[Listed]) -> Vec<u8> {
+fn encode_names(names: &[ListedName]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for Listed { name, is_directory } in names {
+    for ListedName { name, is_directory } in names {
         bytes.push(if *is_directory { b'D' } else { b'Y' });
         bytes.extend(name);
         bytes.push(0);

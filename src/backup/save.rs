@@ -11,7 +11,7 @@
 
 use super::nightly::record::is_record;
 use super::source::{PIECE_BYTES, Source};
-use crate::archive::{Content, Kind, Listed, Member, Segment, Writer};
+use crate::archive::{Content, ListedName, Member, MemberKind, Segment, Writer};
 use crate::client::TreePath;
 use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
 use crate::limits::NAME_BYTES_MAX;
@@ -149,20 +149,20 @@ impl Walk<'_, '_> {
             }
         };
         if is_changed {
-            let member = member(path.clone(), &found, &details, Kind::Directory { names });
+            let member = member(path.clone(), &found, &details, MemberKind::Directory { names });
             self.writer.member(&member)?;
         }
         Ok(Level { path, all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
     }
 
     /// All names in a directory, and whether files among them have changed.
-    async fn names(&self, ino: Ino) -> Result<(Vec<Listed>, bool), Failure> {
+    async fn names(&self, ino: Ino) -> Result<(Vec<ListedName>, bool), Failure> {
         let (mut names, mut has_changed, mut after) = (Vec::new(), false, 0);
         while let Some(page) = self.source.next_page(ino, &mut after).await? {
             for DirectoryEntry { name, attributes, .. } in page.iter().filter(|entry| !is_socket(entry)) {
                 let is_directory = attributes.kind == FileKind::Directory;
                 has_changed |= !is_directory && self.is_included(attributes);
-                names.push(Listed { name: name.as_bytes().to_vec(), is_directory });
+                names.push(ListedName { name: name.as_bytes().to_vec(), is_directory });
             }
         }
         names.sort();
@@ -202,7 +202,7 @@ impl Walk<'_, '_> {
             return self.damaged_file(path, &found, remains).await;
         }
         if let Some(first) = self.linked.get(&attributes.ino) {
-            let mut link = member(path, &attributes, &found.details, Kind::Link { to: first.path.clone() });
+            let mut link = member(path, &attributes, &found.details, MemberKind::Link { to: first.path.clone() });
             link.xattrs.clear();
             return Ok(self.writer.member(&link)?);
         }
@@ -211,19 +211,19 @@ impl Walk<'_, '_> {
         }
         let rdev = attributes.rdev;
         let kind = match attributes.kind {
-            FileKind::Symlink => Kind::Symlink { target: found.target.to_vec() },
-            FileKind::Fifo => Kind::Fifo,
-            FileKind::CharDevice => Kind::CharDevice { rdev },
-            FileKind::BlockDevice => Kind::BlockDevice { rdev },
+            FileKind::Symlink => MemberKind::Symlink { target: found.target.to_vec() },
+            FileKind::Fifo => MemberKind::Fifo,
+            FileKind::CharDevice => MemberKind::CharDevice { rdev },
+            FileKind::BlockDevice => MemberKind::BlockDevice { rdev },
             _ => {
                 let segments =
                     self.source.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
-                Kind::File(Content { size: attributes.size, segments })
+                MemberKind::File(Content { size: attributes.size, segments })
             }
         };
         let member = member(path, &attributes, &found.details, kind);
         self.writer.member(&member)?;
-        if let Kind::File(content) = &member.kind {
+        if let MemberKind::File(content) = &member.kind {
             match found.content {
                 Some(bytes) => self.writer.write(&bytes)?,
                 None => self.content(attributes.ino, content, &member.path).await?,
@@ -243,7 +243,7 @@ impl Walk<'_, '_> {
         }
         let content = Content { size: attributes.size, segments: Some(remains.into()) };
         let new_path = [&path[..], DAMAGED_SUFFIX.as_bytes()].concat();
-        self.writer.member(&member(new_path, attributes, &found.details, Kind::File(content.clone())))?;
+        self.writer.member(&member(new_path, attributes, &found.details, MemberKind::File(content.clone())))?;
         self.content(attributes.ino, &content, &path).await?;
         Ok(self.writer.pad()?)
     }
@@ -329,7 +329,7 @@ async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<
     (entry, found)
 }
 
-fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: Kind) -> Member {
+fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: MemberKind) -> Member {
     let Attributes { mode, uid, gid, atime, mtime, .. } = *found;
     let xattrs = details.xattrs.iter().filter(|(name, _)| !is_record(name)).cloned().collect();
     Member { path, kind, mode, uid, gid, atime, mtime, xattrs }

@@ -2,7 +2,7 @@
 
 use super::effects::{PathMap, parent_of};
 use super::tasks::Failed;
-use crate::archive::{Kind, Listed};
+use crate::archive::{ListedName, MemberKind};
 use std::collections::HashSet;
 
 /// Has a `T` for each member. Hard links share the `T` of their file.
@@ -18,7 +18,7 @@ impl<T> Default for Outline<T> {
 }
 
 impl<T: Clone> Outline<T> {
-    pub fn add(&mut self, path: Vec<u8>, kind: &Kind, value: T) -> Result<(), Failed> {
+    pub fn add(&mut self, path: Vec<u8>, kind: &MemberKind, value: T) -> Result<(), Failed> {
         for parent in std::iter::successors(parent_of(&path), |path| parent_of(path)) {
             if self.names.contains_key(parent) {
                 break;
@@ -26,12 +26,12 @@ impl<T: Clone> Outline<T> {
             self.names.insert(parent.into(), None);
         }
         match kind {
-            Kind::Directory { names: None } => {}
-            Kind::Directory { names: Some(names) } => self.keep_only(&path, names),
+            MemberKind::Directory { names: None } => {}
+            MemberKind::Directory { names: Some(names) } => self.keep_only(&path, names),
             _ => self.keep_only(&path, &[]),
         }
         let value = match kind {
-            Kind::Link { to } => self.names.get(to).cloned().flatten().ok_or_else(|| Failed::link(&path, to))?,
+            MemberKind::Link { to } => self.names.get(to).cloned().flatten().ok_or_else(|| Failed::link(&path, to))?,
             _ => value,
         };
         self.names.insert(path, Some(value));
@@ -46,7 +46,7 @@ impl<T: Clone> Outline<T> {
     }
 
     /// Remove the other entries of a directory, with all below them.
-    fn keep_only(&mut self, directory: &[u8], names: &[Listed]) {
+    fn keep_only(&mut self, directory: &[u8], names: &[ListedName]) {
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
         let is_kept = |path: &[u8]| path.split(|byte| *byte == b'/').take(1).any(|name| kept.contains(name));
         let prefix = prefix_of(directory);

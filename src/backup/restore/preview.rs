@@ -4,7 +4,7 @@ use super::effects::{Effect, PathMap, list, of_replacement};
 use super::outline::Outline;
 use super::steps::{self, EPHEMERAL};
 use super::tasks::Failed;
-use crate::archive::{Content, Item, Kind, Member, Segment};
+use crate::archive::{Content, Item, Member, MemberKind, Segment};
 use crate::backup::nightly::record::is_record;
 use crate::backup::source::PIECE_BYTES;
 use crate::client::{Client, TreePath};
@@ -59,9 +59,9 @@ impl Preview {
         let path = std::mem::take(&mut member.path);
         let kind = member.kind.clone();
         match &mut member.kind {
-            Kind::File(_) => self.open = Some((path.clone(), Box::default())),
+            MemberKind::File(_) => self.open = Some((path.clone(), Box::default())),
             // The list can be long, and only the outline needs it.
-            Kind::Directory { names } => *names = None,
+            MemberKind::Directory { names } => *names = None,
             _ => {}
         }
         self.outline.add(path, &kind, Described { member: Arc::new(member), hash: 0 })
@@ -115,12 +115,12 @@ impl Described {
             return Ok(false);
         }
         Ok(match kind {
-            Kind::File(content) => {
+            MemberKind::File(content) => {
                 content.size == live.size && hash_of(client, live, content).await? == Some(self.hash)
             }
-            Kind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
-            Kind::CharDevice { rdev } | Kind::BlockDevice { rdev } => *rdev == live.rdev,
-            Kind::Directory { .. } | Kind::Fifo | Kind::Link { .. } => true,
+            MemberKind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
+            MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => *rdev == live.rdev,
+            MemberKind::Directory { .. } | MemberKind::Fifo | MemberKind::Link { .. } => true,
         })
     }
 }
@@ -139,13 +139,13 @@ async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Resul
     Ok(Some(hash.digest128()))
 }
 
-fn kind_of(kind: &Kind) -> FileKind {
+fn kind_of(kind: &MemberKind) -> FileKind {
     match kind {
-        Kind::File(_) | Kind::Link { .. } => FileKind::File,
-        Kind::Directory { .. } => FileKind::Directory,
-        Kind::Symlink { .. } => FileKind::Symlink,
-        Kind::Fifo => FileKind::Fifo,
-        Kind::CharDevice { .. } => FileKind::CharDevice,
-        Kind::BlockDevice { .. } => FileKind::BlockDevice,
+        MemberKind::File(_) | MemberKind::Link { .. } => FileKind::File,
+        MemberKind::Directory { .. } => FileKind::Directory,
+        MemberKind::Symlink { .. } => FileKind::Symlink,
+        MemberKind::Fifo => FileKind::Fifo,
+        MemberKind::CharDevice { .. } => FileKind::CharDevice,
+        MemberKind::BlockDevice { .. } => FileKind::BlockDevice,
     }
 }

@@ -6,7 +6,7 @@
 
 use super::outline::Outline;
 use super::tasks::Failed;
-use crate::archive::{Item, Kind, Member, Reader};
+use crate::archive::{Item, Member, MemberKind, Reader};
 use std::collections::HashMap;
 
 /// Where a member is.
@@ -39,7 +39,7 @@ pub struct Selection {
 impl Survey {
     /// Archives are counted from 0, and the members of each from 1.
     pub fn add(&mut self, archive: usize, number: u64, member: Member) -> Result<(), Failed> {
-        let is_directory = matches!(member.kind, Kind::Directory { .. });
+        let is_directory = matches!(member.kind, MemberKind::Directory { .. });
         self.outline.add(member.path, &member.kind, Position { archive, member: number, is_directory })
     }
 
@@ -81,12 +81,12 @@ impl Selection {
     /// `paths` is not empty.
     fn rename(&mut self, mut member: Member, mut paths: Vec<Vec<u8>>) -> Member {
         member.path = paths.swap_remove(0);
-        if let Kind::Directory { names } = &mut member.kind {
+        if let MemberKind::Directory { names } = &mut member.kind {
             // The first pass has applied the deletions.
             *names = None;
         }
         for path in paths {
-            let kind = Kind::Link { to: member.path.clone() };
+            let kind = MemberKind::Link { to: member.path.clone() };
             self.links.push(Member { path, kind, xattrs: Vec::new(), ..member });
         }
         member

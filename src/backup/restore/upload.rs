@@ -13,7 +13,7 @@
 
 use super::steps::{self, EPHEMERAL, Steps};
 use super::tasks::{Failed, Tasks, shortened};
-use crate::archive::{Item, Kind, Listed, Member};
+use crate::archive::{Item, ListedName, Member, MemberKind};
 use crate::client::{own_credentials, remove_entry};
 use crate::fs::syntax::Virtual;
 use crate::fs::*;
@@ -155,17 +155,17 @@ impl Upload {
         };
         self.close_file().await?;
         let node = match &member.kind {
-            Kind::Directory { names } => {
+            MemberKind::Directory { names } => {
                 let directory = self.directory(&member.path, true).await?;
                 self.directories[directory].metadata = SavedAttributes::of(&member);
                 return self.keep_only(directory, names.as_deref()).await;
             }
-            Kind::Link { to } => return self.link(&member.path, to).await,
-            Kind::File(_) => NewNode::File,
-            Kind::Symlink { target } => NewNode::Symlink { target: target.clone().into() },
-            Kind::Fifo => NewNode::Fifo,
-            Kind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
-            Kind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
+            MemberKind::Link { to } => return self.link(&member.path, to).await,
+            MemberKind::File(_) => NewNode::File,
+            MemberKind::Symlink { target } => NewNode::Symlink { target: target.clone().into() },
+            MemberKind::Fifo => NewNode::Fifo,
+            MemberKind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
+            MemberKind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
         };
         self.make(member, node, data).await
     }
@@ -269,7 +269,7 @@ impl Upload {
         let Member { path, kind, .. } = member;
         let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;
         let mut bytes = 0;
-        if let Kind::File(content) = kind {
+        if let MemberKind::File(content) = kind {
             bytes = content.data().iter().map(|data| data.length).sum();
             if data.is_none() {
                 let later = SavedAttributes { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
@@ -419,7 +419,7 @@ impl Upload {
     }
 
     /// An increment lists the names of a directory. All others were deleted.
-    async fn keep_only(&mut self, directory: usize, names: Option<&[Listed]>) -> Result<(), Failed> {
+    async fn keep_only(&mut self, directory: usize, names: Option<&[ListedName]>) -> Result<(), Failed> {
         let Some(names) = names else { return Ok(()) };
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
         let deleted: Vec<_> =

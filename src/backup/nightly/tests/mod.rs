@@ -2,7 +2,7 @@ mod history;
 
 use super::record::Record;
 use super::*;
-use crate::archive::{FORMAT, Kind, Member, Start, Writer};
+use crate::archive::{FORMAT, Member, MemberKind, Start, Writer};
 use std::fs;
 use std::time::UNIX_EPOCH;
 use tempfile::TempDir;
@@ -35,7 +35,7 @@ fn append(series: &mut Series, time: SystemTime, start: &Start) -> PathBuf {
     let mut file = fs::File::create(&archive.path).unwrap();
     let mut writer = Writer::new(&mut file, start).unwrap();
     let (path, atime, mtime, xattrs) = Default::default();
-    let kind = Kind::Directory { names: start.since.map(|_| Vec::new()) };
+    let kind = MemberKind::Directory { names: start.since.map(|_| Vec::new()) };
     writer.member(&Member { path, kind, mode: 0o755, uid: 0, gid: 0, atime, mtime, xattrs }).unwrap();
     writer.finish().unwrap();
     series.archives.push(archive.clone());
