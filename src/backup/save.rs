@@ -57,7 +57,7 @@ struct Walk<'a, 'w> {
     writer: &'a mut Writer<'w>,
     since: Option<LogIndex>,
     /// The first name of each file that may have more.
-    linked: HashMap<Ino, First>,
+    linked: HashMap<Ino, FirstName>,
     omitted: Omitted,
     /// Gets the members and the bytes so far.
     progress: &'a mut dyn FnMut(u64, u64),
@@ -66,14 +66,14 @@ struct Walk<'a, 'w> {
 }
 
 /// The first name of a file.
-struct First {
+struct FirstName {
     path: Vec<u8>,
     /// This archive contains the file. If not, an earlier one does, under this name.
     is_written: bool,
 }
 
 /// A directory whose entries are being written.
-struct Level {
+struct OpenDirectory {
     path: Vec<u8>,
     /// Everything below counts as changed.
     all: bool,
@@ -135,7 +135,7 @@ impl Walk<'_, '_> {
     }
 
     /// Write a directory, if it belongs to the backup.
-    async fn open(&mut self, found: Attributes, path: Vec<u8>, all: bool) -> Result<Level, Error> {
+    async fn open(&mut self, found: Attributes, path: Vec<u8>, all: bool) -> Result<OpenDirectory, Error> {
         let failed = |failure| self.failed(&path, failure);
         let details = self.source.ask(ask::details(found.ino)).await.map_err(failed)?;
         let all = all || self.since.is_none_or(|since| details.moved > since);
@@ -152,7 +152,7 @@ impl Walk<'_, '_> {
             let member = member(path.clone(), &found, &details, MemberKind::Directory { names });
             self.writer.member(&member)?;
         }
-        Ok(Level { path, all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
+        Ok(OpenDirectory { path, all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
     }
 
     /// All names in a directory, and whether files among them have changed.
@@ -170,7 +170,7 @@ impl Walk<'_, '_> {
     }
 
     /// Write everything in a page that is not a directory.
-    async fn files(&mut self, level: &Level, mut page: Vec<DirectoryEntry>) -> Result<(), Error> {
+    async fn files(&mut self, level: &OpenDirectory, mut page: Vec<DirectoryEntry>) -> Result<(), Error> {
         let before = page.len();
         page.retain(|entry| !is_socket(entry));
         self.omitted.sockets += (before - page.len()) as u64;
@@ -179,7 +179,7 @@ impl Walk<'_, '_> {
             if level.all || self.is_included(&entry.attributes) {
                 wanted.push(entry);
             } else if entry.attributes.nlink > 1 {
-                let first = First { path: join(&level.path, &entry), is_written: false };
+                let first = FirstName { path: join(&level.path, &entry), is_written: false };
                 self.linked.entry(entry.attributes.ino).or_insert(first);
             }
         }
@@ -207,7 +207,7 @@ impl Walk<'_, '_> {
             return Ok(self.writer.member(&link)?);
         }
         if attributes.nlink > 1 {
-            self.linked.insert(attributes.ino, First { path: path.clone(), is_written: true });
+            self.linked.insert(attributes.ino, FirstName { path: path.clone(), is_written: true });
         }
         let rdev = attributes.rdev;
         let kind = match attributes.kind {

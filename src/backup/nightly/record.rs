@@ -18,7 +18,7 @@ use std::time::SystemTime;
 
 /// Stored as JSON. A new field needs a default.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Record {
+pub struct NightlyRecord {
     pub directory: PathBuf,
     pub every_seconds: u64,
     /// When the machine began to use the directory.
@@ -31,7 +31,7 @@ pub struct Record {
 }
 
 /// By the name of the machine.
-pub struct Records(pub BTreeMap<String, Record>);
+pub struct Records(pub BTreeMap<String, NightlyRecord>);
 
 impl Records {
     pub fn parse(xattrs: &[(Bytes, Bytes)]) -> Records {
@@ -47,7 +47,7 @@ impl Records {
     }
 
     /// Machines with the same directory stand in for each other.
-    pub fn is_overdue(&self, record: &Record, now: SystemTime) -> bool {
+    pub fn is_overdue(&self, record: &NightlyRecord, now: SystemTime) -> bool {
         let partners = self.0.values().filter(|other| other.directory == record.directory);
         let newest = partners.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
         !is_on_time(newest.or(record.newest).unwrap_or(record.since), record.every_seconds, now)
@@ -59,10 +59,10 @@ pub async fn update(
     client: &Client,
     machine: &str,
     plan: &Plan,
-    change: impl FnOnce(&mut Record),
+    change: impl FnOnce(&mut NightlyRecord),
 ) -> Result<(), Failure> {
     let old = Records::load(client).await?.0.remove(machine).filter(|old| old.directory == plan.directory);
-    let mut record = old.unwrap_or_else(|| Record::new(plan, SystemTime::now()));
+    let mut record = old.unwrap_or_else(|| NightlyRecord::new(plan, SystemTime::now()));
     record.every_seconds = plan.every_seconds;
     change(&mut record);
     let value = serde_json::to_vec(&record).expect("the settings were text, and the times are after 1970").into();
@@ -81,10 +81,17 @@ pub async fn copy(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Res
     Ok(())
 }
 
-impl Record {
-    pub fn new(plan: &Plan, since: SystemTime) -> Record {
+impl NightlyRecord {
+    pub fn new(plan: &Plan, since: SystemTime) -> NightlyRecord {
         let directory = plan.directory.clone();
-        Record { directory, every_seconds: plan.every_seconds, since, newest: None, made: None, has_failed: false }
+        NightlyRecord {
+            directory,
+            every_seconds: plan.every_seconds,
+            since,
+            newest: None,
+            made: None,
+            has_failed: false,
+        }
     }
 }
 
@@ -100,3 +107,6 @@ pub fn machine_name(host: &str) -> String {
 fn attribute(machine: &str) -> Bytes {
     format!("{PREFIX}{machine}").into()
 }
+
+// Former names, which other modules still use.
+pub use NightlyRecord as Record;

@@ -15,7 +15,7 @@ const INDEX_SUFFIX: &str = "-shm";
 
 /// Which names count as the directories of journals.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Names {
+pub enum JournalNames {
     /// Also `wal` and `appendonlydir`, which an ordinary directory may be called too.
     All,
     /// Only those that have a file of their database beside them.
@@ -77,11 +77,15 @@ impl<'a> Journals<'a> {
     }
 
     /// Why nothing old must be put at this path: it is in the journal of a database that has a directory.
-    pub async fn conflict_of_directory(&mut self, path: &TreePath, names: Names) -> Result<Option<String>, Failure> {
+    pub async fn conflict_of_directory(
+        &mut self,
+        path: &TreePath,
+        names: JournalNames,
+    ) -> Result<Option<String>, Failure> {
         let mut at = path.clone();
         while let Some((directory, name)) = at.split() {
             if let Some(marker) = str::from_utf8(name).ok().and_then(marker_beside)
-                && (names == Names::All || marker.as_bytes() != name)
+                && (names == JournalNames::All || marker.as_bytes() != name)
                 && self.find(&directory.join(marker.as_bytes())).await?.is_some()
             {
                 return Ok(Some(format!(

@@ -1,7 +1,7 @@
 //! Chooses the names of a snapshot that come back if only the missing ones are wanted.
 
 use super::effects::{ChangeDetector, PathMap, list, parent_of};
-use super::journals::{Journals, Names};
+use super::journals::{JournalNames, Journals};
 use crate::client::{Client, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use crate::proxy::{Failure, ask};
@@ -42,7 +42,7 @@ impl Missing {
                 continue;
             }
             let whole = top.join(path);
-            let mut conflict = journals.conflict_of_directory(&whole, Names::All).await?;
+            let mut conflict = journals.conflict_of_directory(&whole, JournalNames::All).await?;
             if conflict.is_none() && source.kind == FileKind::File {
                 conflict = journals.conflict_of_file(&whole, since.unwrap_or_default()).await?;
             }

@@ -12,13 +12,13 @@
 //! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
 //! | `missing`, `journals` | which of the missing names come back, and which would damage a database |
 //! | `databases`, `users` | which databases run in the target, and which mounts have files open there |
-//! | `outline`, `selection` | the names that archives leave, and one directory of them |
+//! | `member_tree`, `selection` | the names that archives leave, and one directory of them |
 
 mod databases;
 mod effects;
 mod journals;
+mod member_tree;
 mod missing;
-mod outline;
 mod preview;
 mod selection;
 mod snapshot;
@@ -31,7 +31,7 @@ mod users;
 pub use databases::Databases;
 pub use effects::{Effect, EffectKind};
 pub use preview::Preview;
-pub use selection::{Selection, Survey};
+pub use selection::{Selection, Selector as Survey};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use steps::drop_expiry;
 pub use tasks::Failed;

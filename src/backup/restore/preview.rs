@@ -1,7 +1,7 @@
 //! What the restore of archives would change. The tree is built in memory, with a hash in place of each content.
 
 use super::effects::{Effect, PathMap, list, of_replacement};
-use super::outline::Outline;
+use super::member_tree::MemberTree;
 use super::steps::{self, EPHEMERAL};
 use super::tasks::Failed;
 use crate::archive::{Content, Item, Member, MemberKind, Segment};
@@ -16,13 +16,13 @@ use xxhash_rust::xxh3::Xxh3;
 
 #[derive(Default)]
 pub struct Preview {
-    outline: Outline<Described>,
+    tree: MemberTree<HashedMember>,
     /// The file whose data is being read.
     open: Option<(Vec<u8>, Box<Xxh3>)>,
 }
 
 #[derive(Clone)]
-struct Described {
+struct HashedMember {
     member: Arc<Member>,
     /// Of the data, without the holes.
     hash: u128,
@@ -49,7 +49,7 @@ impl Preview {
 
     fn close_file(&mut self) {
         if let Some((path, hash)) = self.open.take()
-            && let Some(Some(file)) = self.outline.names.get_mut(&path)
+            && let Some(Some(file)) = self.tree.names.get_mut(&path)
         {
             file.hash = hash.digest128();
         }
@@ -60,16 +60,16 @@ impl Preview {
         let kind = member.kind.clone();
         match &mut member.kind {
             MemberKind::File(_) => self.open = Some((path.clone(), Box::default())),
-            // The list can be long, and only the outline needs it.
+            // The list can be long, and only the tree needs it.
             MemberKind::Directory { names } => *names = None,
             _ => {}
         }
-        self.outline.add(path, &kind, Described { member: Arc::new(member), hash: 0 })
+        self.tree.add(path, &kind, HashedMember { member: Arc::new(member), hash: 0 })
     }
 
     /// After the last archive: how many files would be deleted again at once.
     pub fn expired_files(&self) -> usize {
-        let members = self.outline.names.values().flatten().map(|described| &described.member);
+        let members = self.tree.names.values().flatten().map(|described| &described.member);
         let files = members.filter(|member| kind_of(&member.kind) != FileKind::Directory);
         files.filter(|file| steps::expiry(&file.xattrs).is_ok_and(steps::has_passed)).count()
     }
@@ -77,10 +77,10 @@ impl Preview {
     /// After the last archive. Reads the live files that have the size, the time and the owner of the restored ones.
     pub async fn effects(mut self, client: &Client, top: &TreePath) -> Result<Vec<Effect>, Failure> {
         self.close_file();
-        self.outline.names.entry(Vec::new()).or_default();
+        self.tree.names.entry(Vec::new()).or_default();
         let live = list(client, client.find(top).await?).await?;
         let mut restored = PathMap::new();
-        for (path, described) in self.outline.names {
+        for (path, described) in self.tree.names {
             let kind = described.as_ref().map_or(FileKind::Directory, |described| kind_of(&described.member.kind));
             let is_ephemeral =
                 described.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
@@ -101,7 +101,7 @@ impl Preview {
     }
 }
 
-impl Described {
+impl HashedMember {
     /// The entries and the times of a directory do not count.
     async fn is_equal(&self, client: &Client, live: &Attributes) -> Result<bool, Failure> {
         let Member { kind, mode, uid, gid, mtime, xattrs, .. } = &*self.member;

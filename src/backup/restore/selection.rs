@@ -4,7 +4,7 @@
 //! So the archives are read twice. The first pass finds the member that each name has in the end, and the second pass
 //! yields only those members. The cluster then stores neither other directories nor what an increment deletes.
 
-use super::outline::Outline;
+use super::member_tree::MemberTree;
 use super::tasks::Failed;
 use crate::archive::{Item, Member, MemberKind, Reader};
 use std::collections::HashMap;
@@ -19,8 +19,8 @@ struct Position {
 
 /// The first pass.
 #[derive(Default)]
-pub struct Survey {
-    outline: Outline<Position>,
+pub struct Selector {
+    tree: MemberTree<Position>,
 }
 
 /// The second pass through one archive.
@@ -36,18 +36,18 @@ pub struct Selection {
     has_ended: bool,
 }
 
-impl Survey {
+impl Selector {
     /// Archives are counted from 0, and the members of each from 1.
     pub fn add(&mut self, archive: usize, number: u64, member: Member) -> Result<(), Failed> {
         let is_directory = matches!(member.kind, MemberKind::Directory { .. });
-        self.outline.add(member.path, &member.kind, Position { archive, member: number, is_directory })
+        self.tree.add(member.path, &member.kind, Position { archive, member: number, is_directory })
     }
 
     /// A selection for each of so many archives. `None`: they leave no directory at this path.
     pub fn select(&self, directory: &[u8], archives: usize) -> Option<Vec<Selection>> {
-        let top = self.outline.names.get(directory).filter(|top| top.is_none_or(|top| top.is_directory))?;
+        let top = self.tree.names.get(directory).filter(|top| top.is_none_or(|top| top.is_directory))?;
         let mut selections: Vec<Selection> = (0..archives).map(|_| Selection::default()).collect();
-        for (path, position) in [(&b""[..], top)].into_iter().chain(self.outline.below(directory)) {
+        for (path, position) in [(&b""[..], top)].into_iter().chain(self.tree.below(directory)) {
             if let Some(Position { archive, member, .. }) = position {
                 selections[*archive].wanted.entry(*member).or_default().push(path.into());
             }

@@ -4,10 +4,10 @@
 
 use super::databases::Databases;
 use super::effects::{ChangeDetector, Effect, EffectKind, PathMap, list, of_replacement};
-use super::journals::{Journals, Names};
+use super::journals::{JournalNames, Journals};
 use super::missing::{Missing, Target};
 use super::staging::{Observer, Plan, Staging};
-use super::steps::Steps;
+use super::steps::StepSender;
 use super::tasks::{Failed, shortened};
 use super::upload::{SavedAttributes, Top, Upload};
 use crate::backup::save::in_task;
@@ -272,7 +272,7 @@ impl Restore {
 
     /// Anything but a directory is built beside its place and renamed, as an editor does it.
     async fn restore_file(&self) -> Result {
-        let (steps, source) = (Steps { client: self.live.clone(), is_known: true }, self.source);
+        let (steps, source) = (StepSender { client: self.live.clone(), has_restore_steps: true }, self.source);
         if let Some(old) = self.found.filter(|old| (old.size, old.mtime) == (source.size, source.mtime))
             && ChangeDetector::of(&self.live, &source, Some(&old)).await?.is_unchanged(b"", &source, &old)
         {
@@ -356,7 +356,7 @@ async fn check_journals(
     options: &OptionNames,
 ) -> Result {
     let mut journals = Journals::new(live);
-    let mut conflict = journals.conflict_of_directory(to, Names::Certain).await?;
+    let mut conflict = journals.conflict_of_directory(to, JournalNames::Certain).await?;
     if conflict.is_none() && source.kind == FileKind::File {
         conflict = journals.conflict_of_file(to, since.unwrap_or_default()).await?;
     }

@@ -6,7 +6,7 @@
 //! * If it has entries, only those that differ are exchanged, at any depth. That is a merge.
 
 use super::databases::Databases;
-use super::steps::{self, Steps};
+use super::steps::{self, StepSender};
 use super::upload::{ABOVE_QUOTA, Headroom, SavedAttributes, TOO_MANY_NAMES, Top, Upload};
 use crate::backup::nightly::record;
 use crate::client::{Client, Error, ErrorKind, Existing, TreePath, remove_entry};
@@ -34,7 +34,7 @@ pub struct Plan {
     path: TreePath,
     /// What it contains now.
     pub old_names: Vec<Name>,
-    way: Way,
+    placement: Placement,
     /// The directory that gets the hidden one.
     parent: Attributes,
     parent_path: TreePath,
@@ -46,7 +46,7 @@ pub struct Plan {
 }
 
 /// How the tree becomes visible.
-enum Way {
+enum Placement {
     Rename(Name),
     /// `keeps_quota`: the directory keeps its quota, instead of getting that of the archive.
     Exchange {
@@ -59,7 +59,7 @@ enum Way {
 pub struct Staging {
     plan: Plan,
     existing: Existing,
-    steps: Steps,
+    steps: StepSender,
     hidden: DirectoryEntry,
     hidden_path: TreePath,
     /// See [`Observer::warn`].
@@ -76,7 +76,7 @@ struct Unpublished {
 impl Plan {
     pub async fn new(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
         let failed = |failure: Failure| Error::call("restore", path, &failure);
-        let (parent, parent_path, old_names, way) = match client.resolve(path).await {
+        let (parent, parent_path, old_names, placement) = match client.resolve(path).await {
             Ok(found) if found.kind != FileKind::Directory => {
                 return Err(Error::other(format!(
                     "cannot restore {path}: it exists, and is not a directory; name another path"
@@ -84,9 +84,10 @@ impl Plan {
             }
             Ok(found) => {
                 let keeps_quota = !is_backup || (client.proxy.nodes().is_limited() && found.ino == Ino::ROOT);
-                let way = Way::Exchange { old: metadata(client, &found).await.map_err(failed)?, keeps_quota };
+                let placement =
+                    Placement::Exchange { old: metadata(client, &found).await.map_err(failed)?, keeps_quota };
                 let entries = client.entries(found.ino, usize::MAX).await.map_err(failed)?;
-                (found, path.clone(), entries.into_iter().map(|entry| entry.name).collect(), way)
+                (found, path.clone(), entries.into_iter().map(|entry| entry.name).collect(), placement)
             }
             Err(Failure::Refused(Refusal::NoSuchName)) => {
                 let (parent_path, name) = path.parent_and_name().map_err(|error| error.during("restore", path))?;
@@ -94,13 +95,13 @@ impl Plan {
                     let why = format!("{parent_path} does not exist; restore or create that directory");
                     return Err(Error::new(ErrorKind::NotFound, why).during("restore", path));
                 };
-                (found, parent_path, Vec::new(), Way::Rename(name))
+                (found, parent_path, Vec::new(), Placement::Rename(name))
             }
             Err(failure) => return Err(failed(failure)),
         };
-        let lowest = match (&way, path.split()) {
-            (Way::Exchange { keeps_quota: false, .. }, None) => None,
-            (Way::Exchange { keeps_quota: false, .. }, Some((above, _))) => {
+        let lowest = match (&placement, path.split()) {
+            (Placement::Exchange { keeps_quota: false, .. }, None) => None,
+            (Placement::Exchange { keeps_quota: false, .. }, Some((above, _))) => {
                 Some(client.resolve(&above).await.map_err(failed)?.ino)
             }
             _ => Some(parent.ino),
@@ -110,15 +111,17 @@ impl Plan {
             Some(ino) => client.ask(ask::space(ino)).await.ok(),
             None => None,
         };
-        Ok(Plan { path: path.clone(), old_names, way, parent, parent_path, space, is_backup, is_forced: false })
+        Ok(Plan { path: path.clone(), old_names, placement, parent, parent_path, space, is_backup, is_forced: false })
     }
 
     /// Where the files were that programs may use in place of the restored ones. `is_return`: the tree was saved at
     /// this path, so a deleted directory may have had it.
     pub fn former_place(&self, is_return: bool) -> FormerPlace {
-        match self.way {
-            Way::Exchange { .. } => FormerPlace { within: vec![self.parent.ino], directories_in: None },
-            Way::Rename(_) => FormerPlace { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) },
+        match self.placement {
+            Placement::Exchange { .. } => FormerPlace { within: vec![self.parent.ino], directories_in: None },
+            Placement::Rename(_) => {
+                FormerPlace { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) }
+            }
         }
     }
 }
@@ -129,7 +132,7 @@ impl Staging {
         let failed = |failure: Failure| Error::call("restore", &plan.path, &failure);
         let name = format!("{}{}", RestoreStep::HIDDEN, uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
-        let make = async |steps: &Steps| {
+        let make = async |steps: &StepSender| {
             let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
             steps
                 .make(
@@ -140,10 +143,10 @@ impl Staging {
                 )
                 .await
         };
-        let mut steps = Steps { client: client.as_root(), is_known: true };
+        let mut steps = StepSender { client: client.as_root(), has_restore_steps: true };
         let mut made = make(&steps).await;
         if made == Err(Refusal::Unsupported.into()) {
-            steps.is_known = false;
+            steps.has_restore_steps = false;
             check_exchange(&steps, &plan, &name).await?;
             made = make(&steps).await;
         }
@@ -165,22 +168,22 @@ impl Staging {
 
     /// The attributes of the target, unless an archive has others.
     fn top(&self) -> SavedAttributes {
-        match &self.plan.way {
-            Way::Rename(_) => SavedAttributes::of_new_directory(),
-            Way::Exchange { old, .. } => old.clone(),
+        match &self.plan.placement {
+            Placement::Rename(_) => SavedAttributes::of_new_directory(),
+            Placement::Exchange { old, .. } => old.clone(),
         }
     }
 
     fn headroom(&self) -> Headroom {
-        let Plan { old_names, way, space, .. } = &self.plan;
-        let is_new = matches!(way, Way::Rename(_));
+        let Plan { old_names, placement, space, .. } = &self.plan;
+        let is_new = matches!(placement, Placement::Rename(_));
         // A replacement may be as large as the old content, which may exceed a full quota by any amount.
         let left = |allowance: Option<Allowance>| match allowance {
             Some(Allowance { available, .. }) if old_names.is_empty() => available,
             Some(Allowance { limit, available: 1.. }) => limit,
             _ => u64::MAX,
         };
-        let limit = if self.steps.is_known { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
+        let limit = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
         let old: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
         Headroom {
             name_bytes: if is_new { usize::MAX } else { limit.saturating_sub(old) },
@@ -259,39 +262,41 @@ impl Staging {
 
     async fn try_publish(&self, quota: Quota) -> Result<(), Failure> {
         let (directory, name, inner) = (self.plan.parent.ino, self.hidden.name.clone(), self.ino());
-        if matches!(self.plan.way, Way::Rename(_)) && quota.is_limited() {
+        if matches!(self.plan.placement, Placement::Rename(_)) && quota.is_limited() {
             self.steps.submit(Command::SetQuota { ino: inner, quota }).await?;
         }
-        if matches!(self.plan.way, Way::Exchange { .. }) && !self.only_adds() {
+        if matches!(self.plan.placement, Placement::Exchange { .. }) && !self.only_adds() {
             let live = metadata(&self.steps.client, &self.plan.parent).await?;
             record::copy(&self.steps.client, live.xattrs, inner).await?;
         }
         if self.try_merge(quota).await? {
             return Ok(());
         }
-        let command = match (&self.plan.way, self.steps.is_known) {
-            (Way::Rename(to), true) => Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() }),
-            (Way::Rename(to), false) => Command::Rename {
+        let command = match (&self.plan.placement, self.steps.has_restore_steps) {
+            (Placement::Rename(to), true) => {
+                Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })
+            }
+            (Placement::Rename(to), false) => Command::Rename {
                 from: Location { parent: directory, name },
                 to: Location { parent: directory, name: to.clone() },
                 mode: RenameMode::NoReplace,
                 moved: Some(inner),
                 replaced: None,
             },
-            (Way::Exchange { keeps_quota, .. }, true) => Command::Restore(RestoreStep::Exchange {
+            (Placement::Exchange { keeps_quota, .. }, true) => Command::Restore(RestoreStep::Exchange {
                 directory,
                 name,
                 inner,
                 quota: (!keeps_quota).then_some(quota),
             }),
-            (Way::Exchange { .. }, false) => Command::ExchangeEntries { directory, name, inner },
+            (Placement::Exchange { .. }, false) => Command::ExchangeEntries { directory, name, inner },
         };
         self.steps.submit(command).await
     }
 
-    /// `false`: the tree must become visible in another way.
+    /// `false`: the tree must become visible in another placement.
     async fn try_merge(&self, quota: Quota) -> Result<bool, Failure> {
-        let Way::Exchange { keeps_quota, .. } = self.plan.way else { return Ok(false) };
+        let Placement::Exchange { keeps_quota, .. } = self.plan.placement else { return Ok(false) };
         let only_adds = self.only_adds();
         if self.plan.old_names.is_empty() && !only_adds {
             return Ok(false);
@@ -318,7 +323,7 @@ impl Staging {
 
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first.
     async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
-        let Way::Exchange { old, keeps_quota } = &self.plan.way else {
+        let Placement::Exchange { old, keeps_quota } = &self.plan.placement else {
             return self.set_expiry(self.ino(), top.expiry).await;
         };
         if self.only_adds() {
@@ -330,7 +335,7 @@ impl Staging {
         if old_quota != top.quota && (self.plan.is_backup || top.quota.is_limited()) {
             let set = Command::SetQuota { ino, quota: top.quota };
             let (old, new) = (text(old_quota), text(top.quota));
-            if !keeps_quota && (self.steps.is_known || self.steps.submit(set).await.is_ok()) {
+            if !keeps_quota && (self.steps.has_restore_steps || self.steps.submit(set).await.is_ok()) {
                 (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
             } else {
                 (self.warn)(&format!("the quota of {path} stays {old}; the restored directory had {new}"))
@@ -453,9 +458,15 @@ async fn metadata(client: &Client, found: &Attributes) -> Result<SavedAttributes
 }
 
 /// Check that all nodes know the exchange, before anything is uploaded.
-async fn check_exchange(steps: &Steps, Plan { path, way, parent, .. }: &Plan, free: &Name) -> Result<(), Error> {
+async fn check_exchange(
+    steps: &StepSender,
+    Plan { path, placement, parent, .. }: &Plan,
+    free: &Name,
+) -> Result<(), Error> {
     let command = Command::ExchangeEntries { directory: parent.ino, name: free.clone(), inner: parent.ino };
-    if matches!(way, Way::Exchange { .. }) && steps.submit(command).await == Err(Refusal::Unsupported.into()) {
+    if matches!(placement, Placement::Exchange { .. })
+        && steps.submit(command).await == Err(Refusal::Unsupported.into())
+    {
         Err(Error::other(format!(
             "cannot restore {path}: this directory exists, and some nodes run a release before 0.2.0 that cannot exchange \
              directories; upgrade all nodes, or name a new directory"

@@ -13,14 +13,14 @@ use std::time::UNIX_EPOCH;
 pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 #[derive(Clone)]
-pub struct Steps {
+pub struct StepSender {
     /// Acts as root.
     pub client: Client,
     /// All nodes know [`Command::Restore`]. Before that, the ordinary commands are used, which quotas judge.
-    pub is_known: bool,
+    pub has_restore_steps: bool,
 }
 
-impl Steps {
+impl StepSender {
     pub async fn submit(&self, command: Command) -> Result<(), Failure> {
         self.client.run(command).await
     }
@@ -35,12 +35,12 @@ impl Steps {
         let (Location { parent, name }, length) = (at, data.len() as u32);
         let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::Keep);
         let command = match node {
-            _ if self.is_known => Command::Restore(RestoreStep::Make { parent, name, node, changes, length }),
+            _ if self.has_restore_steps => Command::Restore(RestoreStep::Make { parent, name, node, changes, length }),
             NewNode::File => Command::Put { parent, name, expected, expiry, mode: 0, length },
             _ => Command::Make { parent, name, node, mode: 0, umask: 0 },
         };
         let made: Attributes = self.client.execute(command, data).await?;
-        if !self.is_known {
+        if !self.has_restore_steps {
             self.set_attributes(made.ino, changes).await?;
         }
         Ok(made)
@@ -66,7 +66,7 @@ impl Steps {
 
     pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
         let length = data.len() as u32;
-        let command = if self.is_known {
+        let command = if self.has_restore_steps {
             Command::Restore(RestoreStep::Write { ino, offset, length })
         } else {
             Command::Write { ino, offset, length }
@@ -86,7 +86,7 @@ impl Steps {
     }
 
     pub async fn link(&self, ino: Ino, Location { parent, name }: Location) -> Result<(), Failure> {
-        let command = if self.is_known {
+        let command = if self.has_restore_steps {
             Command::Restore(RestoreStep::Link { ino, parent, name })
         } else {
             Command::Link { ino, parent, name }

@@ -11,7 +11,7 @@
 //!    would change.
 //! 5. The real deadlines come last of all, because nothing may expire during the upload.
 
-use super::steps::{self, EPHEMERAL, Steps};
+use super::steps::{self, EPHEMERAL, StepSender};
 use super::tasks::{Failed, Tasks, shortened};
 use crate::archive::{Item, ListedName, Member, MemberKind};
 use crate::client::{own_credentials, remove_entry};
@@ -59,13 +59,13 @@ pub struct Headroom {
 }
 
 pub struct Upload {
-    steps: Steps,
+    steps: StepSender,
     tasks: Tasks,
     /// The first one is the hidden directory. Those that were removed stay here, as in `files`.
     directories: Vec<Directory>,
     files: Vec<File>,
     /// The file whose data is being read.
-    open: Option<Open>,
+    open: Option<OpenFile>,
     headroom: Option<Headroom>,
 }
 
@@ -91,7 +91,7 @@ struct File {
     expiry: Option<ExpiryChange>,
 }
 
-struct Open {
+struct OpenFile {
     file: usize,
     path: Vec<u8>,
     metadata: SavedAttributes,
@@ -99,7 +99,7 @@ struct Open {
 }
 
 /// A name that a task is about to create.
-struct Vacancy {
+struct NewName {
     parent: Created,
     name: Name,
     /// A file still has it.
@@ -124,14 +124,14 @@ impl SavedAttributes {
         }
     }
 
-    pub async fn apply(&self, steps: &Steps, ino: Ino) -> Result<(), Failure> {
+    pub async fn apply(&self, steps: &StepSender, ino: Ino) -> Result<(), Failure> {
         steps.set_attributes(ino, self.changes).await?;
         steps.set_xattrs(ino, &self.xattrs).await
     }
 }
 
-impl Vacancy {
-    async fn cleared(self, steps: &Steps) -> Result<Location, Failure> {
+impl NewName {
+    async fn cleared(self, steps: &StepSender) -> Result<Location, Failure> {
         let location = Location { parent: *self.parent.wait().await, name: self.name };
         if self.is_taken {
             steps.unlink(location.clone()).await?;
@@ -142,7 +142,7 @@ impl Vacancy {
 
 impl Upload {
     /// `metadata`: what the hidden directory gets unless an archive describes it.
-    pub fn new(steps: Steps, hidden: Ino, metadata: SavedAttributes, headroom: Option<Headroom>) -> Upload {
+    pub fn new(steps: StepSender, hidden: Ino, metadata: SavedAttributes, headroom: Option<Headroom>) -> Upload {
         let top =
             Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
         Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
@@ -185,10 +185,10 @@ impl Upload {
         }
         let (file, ino) = (self.files.len(), Created::default());
         self.files.push(File { ino: ino.clone(), last_task: 0, bytes: source.allocated, expiry: None });
-        let (vacancy, steps) = (self.name_file(&path, file).await?, self.steps.clone());
+        let (new_name, steps) = (self.name_file(&path, file).await?, self.steps.clone());
         let length = metadata.xattrs.iter().map(|(_, value)| value.len()).sum();
         let task = async move {
-            let made = steps.make(vacancy.cleared(&steps).await?, node, metadata.changes, Bytes::new()).await?.ino;
+            let made = steps.make(new_name.cleared(&steps).await?, node, metadata.changes, Bytes::new()).await?.ino;
             let _ = ino.set(made);
             steps.share(&source, made).await?;
             steps.set_xattrs(made, &metadata.xattrs).await
@@ -273,15 +273,16 @@ impl Upload {
             bytes = content.data().iter().map(|data| data.length).sum();
             if data.is_none() {
                 let later = SavedAttributes { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
-                self.open = Some(Open { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
+                self.open = Some(OpenFile { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
                 metadata.changes.size = Some(content.size);
             }
         }
         self.files.push(File { ino: ino.clone(), last_task: 0, bytes, expiry });
-        let (vacancy, steps, data) = (self.name_file(&path, file).await?, self.steps.clone(), data.unwrap_or_default());
+        let (new_name, steps, data) =
+            (self.name_file(&path, file).await?, self.steps.clone(), data.unwrap_or_default());
         let length = data.len() + metadata.xattrs.iter().map(|(_, value)| value.len()).sum::<usize>();
         let task = async move {
-            let at = vacancy.cleared(&steps).await?;
+            let at = new_name.cleared(&steps).await?;
             let made = match expiry {
                 Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
                 None => steps.make(at, node, metadata.changes, data).await?.ino,
@@ -294,14 +295,14 @@ impl Upload {
     }
 
     async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), Failed> {
-        let Some(Open { file, path, writes, .. }) = &self.open else { return Ok(()) };
+        let Some(OpenFile { file, path, writes, .. }) = &self.open else { return Ok(()) };
         let (ino, steps, length) = (self.files[*file].ino.clone(), self.steps.clone(), data.len());
         let task = writes.track_future(async move { steps.write(*ino.wait().await, offset, data).await });
         self.tasks.start(path.clone(), length, task).await.map(drop)
     }
 
     async fn close_file(&mut self) -> Result<(), Failed> {
-        let Some(Open { file, path, metadata, writes }) = self.open.take() else { return Ok(()) };
+        let Some(OpenFile { file, path, metadata, writes }) = self.open.take() else { return Ok(()) };
         let (ino, steps) = (self.files[file].ino.clone(), self.steps.clone());
         writes.close();
         let task = async move {
@@ -325,9 +326,9 @@ impl Upload {
     }
 
     async fn add_name(&mut self, path: &[u8], file: usize) -> Result<(), Failed> {
-        let (vacancy, ino, steps) =
+        let (new_name, ino, steps) =
             (self.name_file(path, file).await?, self.files[file].ino.clone(), self.steps.clone());
-        let task = async move { steps.link(*ino.wait().await, vacancy.cleared(&steps).await?).await };
+        let task = async move { steps.link(*ino.wait().await, new_name.cleared(&steps).await?).await };
         self.files[file].last_task = self.tasks.start(path.into(), 0, task).await?;
         Ok(())
     }
@@ -341,7 +342,7 @@ impl Upload {
         })
     }
 
-    async fn name_file(&mut self, path: &[u8], file: usize) -> Result<Vacancy, Failed> {
+    async fn name_file(&mut self, path: &[u8], file: usize) -> Result<NewName, Failed> {
         let above = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
         let parent = self.directory(&path[..above], false).await?;
         self.name(parent, path, Child::File(file)).await
@@ -371,10 +372,10 @@ impl Upload {
         let (directory, ino, metadata) =
             (self.directories.len(), Created::default(), SavedAttributes::of_new_directory());
         self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
-        let (vacancy, steps) = (self.name(parent, path, Child::Directory(directory)).await?, self.steps.clone());
+        let (new_name, steps) = (self.name(parent, path, Child::Directory(directory)).await?, self.steps.clone());
         let task = async move {
             let made = steps
-                .make(vacancy.cleared(&steps).await?, NewNode::Directory, AttributeChanges::default(), Bytes::new())
+                .make(new_name.cleared(&steps).await?, NewNode::Directory, AttributeChanges::default(), Bytes::new())
                 .await?;
             let _ = ino.set(made.ino);
             Ok(())
@@ -384,7 +385,7 @@ impl Upload {
     }
 
     /// Give the last name of this path to an entry.
-    async fn name(&mut self, parent: usize, path: &[u8], entry: Child) -> Result<Vacancy, Failed> {
+    async fn name(&mut self, parent: usize, path: &[u8], entry: Child) -> Result<NewName, Failed> {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
         let old = self.directories[parent].entries.insert(name.into(), entry);
@@ -396,7 +397,7 @@ impl Upload {
     }
 
     /// Wait until the old entry of a name may be removed. A directory is removed here, with its content.
-    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<Vacancy, Failed> {
+    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<NewName, Failed> {
         let parent = self.directories[parent].ino.clone();
         match old {
             None => {}
@@ -415,7 +416,7 @@ impl Upload {
                 removed.await.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
             }
         }
-        Ok(Vacancy { parent, name, is_taken: matches!(old, Some(Child::File(_))) })
+        Ok(NewName { parent, name, is_taken: matches!(old, Some(Child::File(_))) })
     }
 
     /// An increment lists the names of a directory. All others were deleted.
@@ -425,9 +426,9 @@ impl Upload {
         let deleted: Vec<_> =
             self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
         for (name, old) in deleted.into_iter().filter_map(|(name, old)| Some((Name::new(&name).ok()?, old))) {
-            let (vacancy, steps) = (self.vacate(directory, name, Some(old)).await?, self.steps.clone());
+            let (new_name, steps) = (self.vacate(directory, name, Some(old)).await?, self.steps.clone());
             let path = self.directories[directory].path.clone();
-            self.tasks.start(path, 0, async move { vacancy.cleared(&steps).await.map(drop) }).await?;
+            self.tasks.start(path, 0, async move { new_name.cleared(&steps).await.map(drop) }).await?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 mod history;
 
-use super::record::Record;
+use super::record::NightlyRecord;
 use super::*;
 use crate::archive::{FORMAT, Member, MemberKind, Start, Writer};
 use std::fs;
@@ -44,7 +44,7 @@ fn append(series: &mut Series, time: SystemTime, start: &Start) -> PathBuf {
 
 /// A cluster that has a record of this archive.
 fn subject(made: &Archive) -> Subject {
-    let record = Record { made: Some(made.name()), ..Record::new(&plan(1, 1), UNIX_EPOCH) };
+    let record = NightlyRecord { made: Some(made.name()), ..NightlyRecord::new(&plan(1, 1), UNIX_EPOCH) };
     Subject { cluster: CLUSTER, path: "/".into(), records: Records([("keel1".into(), record)].into()) }
 }
 
@@ -123,12 +123,12 @@ fn backups_of_one_directory_do_not_displace_those_of_the_whole_tree() {
 
 #[test]
 fn a_backup_is_overdue_unless_a_machine_with_that_directory_has_made_one() {
-    let record = |directory: &str, newest| Record {
+    let record = |directory: &str, newest| NightlyRecord {
         directory: directory.into(),
         newest,
-        ..Record::new(&plan(1, 1), UNIX_EPOCH)
+        ..NightlyRecord::new(&plan(1, 1), UNIX_EPOCH)
     };
-    let is_overdue = |other: Record, now| {
+    let is_overdue = |other: NightlyRecord, now| {
         let records = Records([("keel2".into(), other)].into());
         records.is_overdue(&record("/nas", None), now)
     };

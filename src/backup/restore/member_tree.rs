@@ -6,18 +6,18 @@ use crate::archive::{ListedName, MemberKind};
 use std::collections::HashSet;
 
 /// Has a `T` for each member. Hard links share the `T` of their file.
-pub struct Outline<T> {
+pub struct MemberTree<T> {
     /// `None`: a directory that no member describes.
     pub names: PathMap<Option<T>>,
 }
 
-impl<T> Default for Outline<T> {
-    fn default() -> Outline<T> {
-        Outline { names: PathMap::new() }
+impl<T> Default for MemberTree<T> {
+    fn default() -> MemberTree<T> {
+        MemberTree { names: PathMap::new() }
     }
 }
 
-impl<T: Clone> Outline<T> {
+impl<T: Clone> MemberTree<T> {
     pub fn add(&mut self, path: Vec<u8>, kind: &MemberKind, value: T) -> Result<(), Failed> {
         for parent in std::iter::successors(parent_of(&path), |path| parent_of(path)) {
             if self.names.contains_key(parent) {
