@@ -2,7 +2,7 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
-use super::survey::{choose_cluster, no_response};
+use super::probe::{choose_cluster, no_response};
 use crate::net::{Keys, NodeList};
 use crate::proxy;
 use crate::text::plain;

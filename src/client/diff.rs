@@ -2,8 +2,8 @@
 
 use super::calls::Client;
 use super::error::Result;
-use super::moment::of_view;
 use super::snapshot::{Snapshot, quoted};
+use super::view::of_view;
 use crate::fs::{DifferingName, FileKind, Ino};
 use crate::proxy::ask;
 use bytes::Bytes;

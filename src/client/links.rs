@@ -3,8 +3,8 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
-use super::moment::of_view;
 use super::path::TreePath;
+use super::view::of_view;
 use crate::fs::{FileKind, Refusal};
 use crate::proxy::{Failure, ask};
 use crate::text::printable;

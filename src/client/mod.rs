@@ -13,9 +13,9 @@
 // |---|---|---|
 // | 1 | `error` `path` `metadata` | the types of arguments and results |
 // | 2 | `queues` `calls` | the client, and its calls by inode |
-// | 3 | `survey` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
+// | 3 | `probe` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
-// | 5 | `moment` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
+// | 5 | `view` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
 // | 6 | `snapshot` `schedule` `diff` | snapshots. `backup` adds their restore |
 //
 // The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the
@@ -29,17 +29,17 @@ mod expiry;
 mod links;
 mod lock;
 mod metadata;
-mod moment;
 mod names;
 mod path;
+mod probe;
 mod queues;
 mod read;
 mod remove;
 mod schedule;
 mod snapshot;
-mod survey;
 mod transaction;
 mod upgrade;
+mod view;
 mod watch;
 mod write;
 
@@ -64,6 +64,6 @@ pub(crate) use calls::own_credentials;
 pub(crate) use connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment};
 pub(crate) use expiry::Expiring;
 pub(crate) use path::TreePath;
+pub(crate) use probe::{Chosen, ClusterProbe as Survey, choose_cluster, no_response};
 pub(crate) use read::ATTEMPTS;
 pub(crate) use remove::remove_entry;
-pub(crate) use survey::{Chosen, Survey, choose_cluster, no_response};

@@ -19,7 +19,7 @@ type Queue = Arc<tokio::sync::Mutex<()>>;
 pub struct WriteQueues(Mutex<HashMap<(Ino, Name), (Queue, usize)>>);
 
 /// A place in the queue of a file.
-pub struct Place<'a> {
+pub struct Turn<'a> {
     queues: &'a WriteQueues,
     file: (Ino, Name),
     guard: Option<OwnedMutexGuard<()>>,
@@ -28,7 +28,7 @@ pub struct Place<'a> {
 }
 
 impl WriteQueues {
-    pub async fn take(&self, at: &Location) -> Place<'_> {
+    pub async fn take(&self, at: &Location) -> Turn<'_> {
         let file = (at.parent, at.name.clone());
         let (queue, is_contended) = {
             let mut queues = self.0.lock();
@@ -36,14 +36,14 @@ impl WriteQueues {
             *users += 1;
             (queue.clone(), *users > 1)
         };
-        let mut place = Place { queues: self, file, guard: None, has_followed: false };
+        let mut place = Turn { queues: self, file, guard: None, has_followed: false };
         place.guard = tokio::time::timeout(WAIT_TIME, queue.lock_owned()).await.ok();
         place.has_followed = is_contended && place.guard.is_some();
         place
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut queues = self.queues.0.lock();
         match queues.get_mut(&self.file) {

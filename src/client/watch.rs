@@ -2,8 +2,8 @@
 
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
-use super::moment::of_view;
 use super::path::TreePath;
+use super::view::of_view;
 use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
 use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
 use crate::proxy::{Events, Failure, Gap};

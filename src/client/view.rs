@@ -18,9 +18,9 @@ const REQUEST_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Ends a view, also if its reader is dropped.
-struct Kept<'a>(&'a Client, Arc<View>);
+struct ViewGuard<'a>(&'a Client, Arc<View>);
 
-impl Drop for Kept<'_> {
+impl Drop for ViewGuard<'_> {
     fn drop(&mut self) {
         let view = self.1.clone();
         self.0.release(async move { view.end().await });
@@ -81,7 +81,7 @@ impl Client {
         loop {
             let result = match Box::pin(self.proxy.view(self.deadline())).await? {
                 Some(view) => {
-                    let kept = Kept(self, Arc::new(view));
+                    let kept = ViewGuard(self, Arc::new(view));
                     let mut client = self.as_of(kept.1.clone());
                     client.timeout = self.timeout.min(REQUEST_TIME);
                     read(client, kept.1.clone()).await

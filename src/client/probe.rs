@@ -39,12 +39,11 @@ pub async fn choose_cluster(
 ) -> Result<Option<Chosen>> {
     let restarted = deadline.min(Instant::now() + RESTART_TIMEOUT);
     loop {
-        let survey = Survey::of(any, nodes, deadline.min(Instant::now() + ACCESS_TIMEOUT)).await;
-        match (survey.choose()?, &survey.refusal) {
+        let probe = ClusterProbe::of(any, nodes, deadline.min(Instant::now() + ACCESS_TIMEOUT)).await;
+        match (probe.choose()?, &probe.refusal) {
             (Some((cluster, warning)), _) => {
-                let is_of_other = |node: &SocketAddr| {
-                    survey.clusters.iter().any(|(id, nodes)| *id != cluster && nodes.contains(node))
-                };
+                let is_of_other =
+                    |node: &SocketAddr| probe.clusters.iter().any(|(id, nodes)| *id != cluster && nodes.contains(node));
                 let nodes = nodes.iter().copied().filter(|node| !is_of_other(node)).collect();
                 return Ok(Some(Chosen {
                     cluster,
@@ -52,7 +51,7 @@ pub async fn choose_cluster(
                     warning,
                 }));
             }
-            _ if survey.has_silent => return Ok(None),
+            _ if probe.has_silent => return Ok(None),
             (None, Some(why)) => return Err(Error::denied(why, why.date_error())),
             // The last attempt needs time for a response.
             _ if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(no_response(nodes)),
@@ -69,7 +68,7 @@ pub fn no_response(nodes: &[SocketAddr]) -> Error {
 
 /// What the nodes have answered.
 #[derive(Default)]
-pub struct Survey {
+pub struct ClusterProbe {
     pub clusters: BTreeMap<Uuid, Vec<SocketAddr>>,
     /// A node does not accept this client.
     pub refusal: Option<NetError>,
@@ -77,10 +76,10 @@ pub struct Survey {
     pub has_silent: bool,
 }
 
-impl Survey {
+impl ClusterProbe {
     /// Ask all nodes at the same time.
-    pub async fn of(client: &Client, nodes: &[SocketAddr], mut deadline: Instant) -> Survey {
-        let (mut survey, begun, limit) = (Survey::default(), Instant::now(), deadline);
+    pub async fn of(client: &Client, nodes: &[SocketAddr], mut deadline: Instant) -> ClusterProbe {
+        let (mut probe, begun, limit) = (ClusterProbe::default(), Instant::now(), deadline);
         let ask = |node| async move {
             let (status, ()) = tokio::join!(client.status_of(node, limit), client.learn_revocations(node, limit));
             (node, status)
@@ -89,14 +88,14 @@ impl Survey {
         while let Ok(Some((node, answer))) = timeout_at(deadline.into(), answers.next()).await {
             match answer {
                 Ok(status) => {
-                    survey.clusters.entry(status.cluster).or_default().push(node);
+                    probe.clusters.entry(status.cluster).or_default().push(node);
                     deadline = deadline.min(begun + 2 * begun.elapsed() + OTHERS_TIME);
                 }
-                Err(why) if why.is_failed_handshake() => survey.refusal = Some(why),
-                Err(why) => survey.has_silent |= !why.nothing_listens(),
+                Err(why) if why.is_failed_handshake() => probe.refusal = Some(why),
+                Err(why) => probe.has_silent |= !why.nothing_listens(),
             }
         }
-        Survey { has_silent: survey.has_silent || !answers.is_empty(), ..survey }
+        ClusterProbe { has_silent: probe.has_silent || !answers.is_empty(), ..probe }
     }
 
     /// The cluster to use, and a warning if there are former ones. `None`: no node has answered.
