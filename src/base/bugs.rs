@@ -1,10 +1,12 @@
 //! Deliberate bugs that verify the tests: each is an error that systems like this one have had, and some test must
 //! detect it.
 //!
-//! Only the cargo feature `bugs` compiles them in, and only `tests/run/sim --bugs` enables it. Without it,
-//! [`is_enabled`] is always `false`. With it, the environment variable `KEELFS_BUG` selects one bug for the lifetime of
-//! the process, so even `fs` remains a function of its arguments. `tests/run/sim --bugs` runs the simulation with each of
-//! them.
+//! For example, with [`Bug::NoDedup`] a retried request is executed twice. If the simulation still passed, it would be
+//! too weak to find such an error.
+//!
+//! Only the cargo feature `bugs` compiles the bugs in. Without the feature, [`is_enabled`] is always `false`. With it,
+//! the environment variable `KEELFS_BUG` selects one bug for the lifetime of the process, so even `fs` remains a
+//! function of its arguments. Only `tests/run/sim --bugs` enables the feature, and runs the simulation with each bug.
 
 /// An error that can be enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +17,7 @@ pub enum Bug {
     LocalRead,
     /// The log reports a batch as durable without syncing it.
     AcknowledgeBeforeSync,
-    /// The same for votes only.
+    /// The log reports a vote as durable without syncing it.
     VoteNotSynced,
     /// Cluster time is the wall clock of the leader.
     WallClockExpiry,
@@ -23,7 +25,8 @@ pub enum Bug {
     ExpiryWithoutRecheck,
     /// Directory entries are not listed in the order of their cookies.
     UnorderedReaddir,
-    /// A released name without an effect: openraft lets no leader continue its term after a restart.
+    /// Has no effect, and remains only because its name was released. openraft lets no leader continue its term after a
+    /// restart.
     RestoredLeader,
     /// The expected version is checked when a change is proposed, not when it is applied.
     CasNotAtomic,
@@ -37,17 +40,18 @@ pub enum Bug {
     VoteAfterRestart,
     /// A leader transfers its leadership while its leases last.
     TransferAtOnce,
-    /// A committed entry is shown before the holders of leases have heard it.
+    /// A committed entry becomes visible before the holders of leases have heard it.
     AnnouncedUnheard,
-    /// The holder of a new lease answers before it has applied what was shown earlier.
+    /// The holder of a new lease answers before it has applied the entries that were visible before the lease.
     LeaseWithoutFirst,
     /// A node reports entries as heard before its clients have dropped what they touch.
     HeardBeforeClients,
     /// The holder of a lease answers although an entry that it has heard is missing.
     HeardNotAwaited,
-    /// A client keeps an answer that an entry has overtaken.
+    /// A client caches an answer although an entry has outdated the answer on its way.
     KeptOvertaken,
-    /// A client drops what its own change touches before it sends the change, and may keep it again at once.
+    /// A client drops the answers that its own change touches before it sends the change, but may cache them again at
+    /// once.
     WriterNotInvalidated,
     /// A client that has lost its node keeps its answers under the next lease.
     KeptFromEarlierLease,
@@ -61,23 +65,24 @@ pub enum Bug {
     HistoryWithGap,
     /// A transaction keeps its first step when the second one fails.
     TornTransaction,
-    /// A node answers a query about an inode that another client has borrowed.
+    /// A node answers a query about an inode that is delegated to another client.
     ReadWithoutRecall,
-    /// A grant leaves the answers that a name is missing in the directory.
+    /// When a directory is delegated, the cached answers that a name is missing there stay valid.
     GrantWithoutMarker,
-    /// `fsync` does not wait for the queue.
+    /// `fsync` does not wait for the queue of write-behind.
     SyncWithoutWait,
     /// A client that has lost queued changes continues in a new session.
     LossIgnored,
     /// The log frees data that only a snapshot of the tree has.
     SnapshotDataFreed,
-    /// A rewrite also replaces what was written after the leader had read the data.
+    /// Defragmentation also replaces what was written after the leader had read the data.
     RewriteOvertakesWrite,
     /// A read waits for a queued write only if the write contains its first byte.
     ReadPassesWrite,
     /// A client's own write outdates only the first of its blocks in the cache.
     WrittenBlockKept,
-    /// The horizon of witnesses follows the entries that data nodes have acknowledged, not their Raft snapshots.
+    /// The horizon, up to which witnesses free bodies, follows the entries that data nodes have acknowledged, and not
+    /// their Raft snapshots.
     HorizonAtMatchedIndex,
     /// A silent data node does not hold the horizon back.
     HorizonSkipsSilentNode,
@@ -91,13 +96,14 @@ pub enum Bug {
     LockedFileExpires,
     /// A node that is too full to catch up keeps the data of files that were deleted in the meantime.
     FullNodeKeepsDeadBodies,
-    /// In a folder of the form `unchanged`, a change does not renew the deadline.
+    /// In a folder for temporary files with the word `unchanged`, a change does not renew the deadline.
     ChangedFileExpires,
     /// A node that has applied the entries of an offered Raft snapshot acknowledges them before they are durable.
     InstalledBeforeSync,
 }
 
 impl Bug {
+    /// All bugs that have an effect.
     pub const ALL: [Bug; 42] = [
         Bug::NoDedup,
         Bug::LocalRead,
@@ -148,11 +154,13 @@ impl Bug {
 #[cfg(feature = "bugs")]
 pub fn is_enabled(bug: Bug) -> bool {
     static CHOSEN: std::sync::OnceLock<Option<Bug>> = std::sync::OnceLock::new();
-    let choose = || {
-        let name = std::env::var("KEELFS_BUG").ok()?;
-        Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
-    };
-    *CHOSEN.get_or_init(choose) == Some(bug)
+    *CHOSEN.get_or_init(chosen_by_environment) == Some(bug)
+}
+
+#[cfg(feature = "bugs")]
+fn chosen_by_environment() -> Option<Bug> {
+    let name = std::env::var("KEELFS_BUG").ok()?;
+    Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
 }
 
 #[cfg(not(feature = "bugs"))]

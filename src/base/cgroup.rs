@@ -1,4 +1,7 @@
 //! The cgroup of a process, and what its path says about the process.
+//!
+//! For example, a process in `/system.slice/cron.service` belongs to a service, and one in
+//! `/user.slice/user-1000.slice/session-1.scope` to a login.
 
 use super::proc;
 use procfs_core::{ProcessCGroup, ProcessCGroups};
@@ -10,7 +13,7 @@ pub fn of(tid: u32) -> Option<String> {
     memberships(tid).find(|cgroup| cgroup.hierarchy == 0).map(|cgroup| cgroup.pathname)
 }
 
-/// The same for each hierarchy, including those of cgroup v1.
+/// The paths of a thread's cgroups in all hierarchies, including those of cgroup v1.
 pub fn all_of(tid: u32) -> Vec<String> {
     memberships(tid).map(|cgroup| cgroup.pathname).collect()
 }
@@ -19,10 +22,11 @@ fn memberships(tid: u32) -> impl Iterator<Item = ProcessCGroup> {
     proc::parse::<ProcessCGroups>(tid, "cgroup").into_iter().flatten()
 }
 
-/// All OCI engines put the id of a container into the name of its cgroup. Podman and CRI-O also name the cgroups of
-/// their monitor and of their health checks after the container.
+/// The id of the container whose cgroup has this name. All OCI engines put the id into that name.
 pub fn container_id(name: &str) -> Option<&str> {
-    if name.contains("conmon") || name.ends_with(".service") || name.ends_with(".mount") {
+    // Podman and CRI-O also name the cgroups of their monitor and of their health checks after the container.
+    let is_outside_container = name.contains("conmon") || name.ends_with(".service") || name.ends_with(".mount");
+    if is_outside_container {
         return None;
     }
     name.split(|letter: char| !letter.is_ascii_hexdigit()).find(|digits| digits.len() == CONTAINER_ID_DIGITS)
@@ -32,7 +36,8 @@ pub fn container_id(name: &str) -> Option<&str> {
 /// containers are in the slice of their user.
 pub fn is_service(path: &str) -> bool {
     let is_container = path.split('/').any(|name| container_id(name).is_some());
-    is_container || (path != "/" && !path.contains("/user.slice/"))
+    let is_system_service = path != "/" && !path.contains("/user.slice/");
+    is_container || is_system_service
 }
 
 #[cfg(test)]

@@ -32,24 +32,24 @@ fn config() -> bincode::config::Configuration<
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 
-/// Encode one value.
+/// Encode one value. `what` names the value in errors.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
     bincode::serde::encode_into_std_write(value, &mut bytes, config())
-        .map_err(|e| CodecError::Undecodable { what, why: e.to_string() })?;
+        .map_err(|error| CodecError::Undecodable { what, why: error.to_string() })?;
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(CodecError::TooLarge { what, length: bytes.len(), limit: VALUE_BYTES_MAX });
     }
     Ok(bytes)
 }
 
-/// Decode one value. It must use all of `bytes`.
+/// Decode one value, which must use all of `bytes`. `what` names the value in errors.
 pub fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(CodecError::TooLarge { what, length: bytes.len(), limit: VALUE_BYTES_MAX });
     }
     let (value, used) = bincode::serde::decode_from_slice(bytes, config())
-        .map_err(|e| CodecError::Undecodable { what, why: e.to_string() })?;
+        .map_err(|error| CodecError::Undecodable { what, why: error.to_string() })?;
     match bytes.len() - used {
         0 => Ok(value),
         trailing => Err(CodecError::Trailing { what, trailing }),

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A holder needs milliseconds, unless it is suspended.
+/// How long [`lock`] waits. The holder of a lock needs it for milliseconds, unless its process is suspended.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -20,7 +20,7 @@ pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     sync_name(file)
 }
 
-/// Sync the directory that contains this path.
+/// Make the name of a file durable, by syncing the directory that contains it.
 pub fn sync_name(path: &Path) -> Result<()> {
     crate::telemetry::stalls::before_disk();
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -38,7 +38,7 @@ pub fn try_lock(directory: &Path) -> Result<Option<File>> {
     }
 }
 
-/// The same, but waits some time for the other process.
+/// Lock a directory until the result is dropped. If another process has locked it, wait for up to 30 seconds.
 pub fn lock(directory: &Path) -> Result<File> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     while Instant::now() < deadline {

@@ -1,5 +1,7 @@
-//! The limits that users can meet, with their units. (Buffers and batches have theirs beside their code.) Assertions at
-//! the end check at compile time that they fit together.
+//! The limits that users can meet, with their units. Assertions at the end check at compile time that the limits fit
+//! together: for example, the largest extended attribute must fit into one command.
+//!
+//! The sizes of internal buffers and batches are not here, but beside their code.
 
 use rustix::process::{Resource, getrlimit};
 use std::ops::RangeInclusive;
@@ -23,7 +25,8 @@ pub const ACL_BYTES_MAX: usize = 4096;
 pub const FILE_BYTES_MAX: u64 = 16 << 40;
 /// Highest number of names of one inode (`LINK_MAX` of ext4).
 pub const LINKS_MAX: u32 = 65_000;
-/// The same while there are quotas: each write to a file then updates the totals of all directories above its names.
+/// Highest number of names of one inode while there are quotas. Each write to a file then updates the totals of all
+/// directories above its names.
 pub const LINKS_WITH_QUOTAS_MAX: u32 = 1000;
 
 /// Largest body of one entry, in bytes. This is also the most that one write request carries.
@@ -41,12 +44,12 @@ pub const SESSION_OUTSTANDING_MAX: usize = 4096;
 pub const SESSIONS_MAX: usize = 10_000;
 /// Longest label of a session, in bytes.
 pub const SESSION_LABEL_BYTES_MAX: usize = 255;
-/// Longest path of a directory to which a key can be limited, in bytes. The certificate contains it.
+/// Longest path of the directory to which a certificate is scoped, in bytes. The certificate contains the path.
 pub const SCOPE_PATH_BYTES_MAX: usize = 1024;
 /// Longest name of a member, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 255;
-/// Highest number of names of ephemeral inodes that are removed by the entry that ends their session (a directory
-/// counts with its links). Each of the others is removed by an entry of its own.
+/// The entry that ends a session removes at most so many names of its ephemeral inodes (a directory counts with its
+/// links). Each further name is removed by an entry of its own.
 pub const EPHEMERAL_NAMES_AT_ONCE_MAX: u32 = 1000;
 /// Highest number of extents that one copy of a range shares. A longer copy is cut short, and the caller continues it.
 /// Without this limit, a file that is repeatedly copied to its own end would double the memory usage of every node each
@@ -58,22 +61,24 @@ pub const PAGE_ENTRIES_MAX: usize = 5000;
 pub const DIRECTORY_ANSWER_ENTRIES_MAX: usize = 4096;
 /// Highest number of quotas in one answer. The client continues after the last inode.
 pub const QUOTAS_ANSWER_MAX: usize = 256;
-/// Longest path in an answer, in bytes (`PATH_MAX` without its NUL). Of a directory further below, the inode is named.
+/// Longest path in an answer, in bytes (`PATH_MAX` without its NUL). An answer names a directory with a longer path by
+/// its inode.
 pub const PATH_BYTES_MAX: usize = 4095;
 /// Largest total of the names in two directories whose entries are exchanged, in bytes; each name counts for
 /// [`EXCHANGED_NAME_BYTES`] more. One log entry moves all of them.
 pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
+/// What each name adds to that total besides its own length, in bytes.
 pub const EXCHANGED_NAME_BYTES: usize = 16;
-/// The same limit for a restore, since format 6.
+/// Replaces [`EXCHANGED_BYTES_MAX`] for the exchange that ends a restore, since format 6.
 pub const RESTORED_BYTES_MAX: usize = 8 << 20;
 /// Highest number of inodes and names that are listed as touched by entries, or as the dependencies of an answer.
-/// Beyond it, mounts drop all that they keep, or do not keep the answer.
+/// If entries touch more, mounts drop their whole cache. If an answer depends on more, mounts do not cache it.
 pub const OBJECTS_MAX: usize = 8192;
-/// An answer about a file depends on at most so many of its names, and on the directories of the others. Not below 16:
-/// mounts of earlier releases pass an answer with fewer dependencies to the kernel, and then expect no directories
-/// among them.
+/// An answer about a file depends on at most so many of the file's names, and on the directories of its other names.
+/// The number must not be below 16: mounts of earlier releases pass an answer with fewer dependencies to the kernel,
+/// and then expect no directories among them.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
-/// Highest number of these directories. Mounts keep no answers about a file with names in more.
+/// Highest number of such directories. Mounts cache no answers about a file that has names in more directories.
 pub const DEPENDENT_DIRECTORIES_MAX: usize = 500;
 /// Highest number of locks held and waited for on one inode.
 pub const LOCKS_PER_INODE_MAX: usize = 10_000;
@@ -95,51 +100,57 @@ pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_
 
 /// Highest number of mounts that write behind at the same time.
 pub const DELEGATIONS_MAX: usize = 32;
-/// Highest number of inodes that one of them has borrowed, with the directories above them.
+/// Highest number of inodes that are delegated to one mount, including the directories above them.
 pub const DELEGATED_INODES_MAX: usize = 16_384;
 /// Highest number of inodes in one grant, and of changes in one queued entry.
 pub const QUEUED_ITEMS_MAX: usize = 256;
-/// The most changes, and the most bytes, that such a mount has not made durable yet.
+/// Highest number of changes that a mount with write-behind has not made durable yet.
 pub const QUEUE_CHANGES_MAX: usize = 8192;
+/// Largest total of these changes, in bytes.
 pub const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// The cluster remembers so many losses of such changes, each with so many paths of at most so many bytes.
+/// The cluster remembers so many cases in which a mount has lost queued changes.
 pub const LOSSES_MAX: usize = 32;
+/// Highest number of paths that the cluster remembers for one such loss.
 pub const LOSS_PATHS_MAX: usize = 8;
+/// Longest such path, in bytes.
 pub const LOSS_PATH_BYTES_MAX: usize = 512;
 /// The cluster keeps the replies of so many mounts whose sessions have expired.
 pub const ENDED_SESSIONS_MAX: usize = 256;
-/// The cluster remembers so many programs that mounts refuse, or have restarted.
+/// The cluster remembers so many programs that mounts have fenced or restarted.
 pub const INCIDENTS_MAX: usize = 256;
-/// One report of a mount has so many programs of each of these kinds, with names of at most so many bytes.
+/// One report of a mount has at most so many fenced programs, and as many restarted ones.
 pub const REPORTED_PROGRAMS_MAX: usize = 64;
+/// Longest name of a program in such a report, in bytes.
 pub const PROGRAM_NAME_BYTES_MAX: usize = 255;
-/// The release and the options that a mount tells have at most so many bytes together.
+/// Largest total of the release and the options that a mount reports about itself, in bytes.
 pub const MOUNT_PROFILE_BYTES_MAX: usize = 512;
-/// A report of the activity has so many of the busiest clients and paths.
+/// A report of the cluster's activity lists so many of the busiest clients.
 pub const ACTIVE_CLIENTS_MAX: usize = 500;
+/// A report of the cluster's activity lists so many of the busiest paths.
 pub const ACTIVE_PATHS_MAX: usize = 30;
 /// The search for the users of deleted files examines so many orphans of each mount.
 pub const ORPHANS_EXAMINED_MAX: usize = 10_000;
-/// How long such a mount may be silent, in nanoseconds. A shorter time could pass during an election.
+/// How long a mount with delegations may be silent, in nanoseconds. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
 
 /// Highest number of snapshots of the tree.
 pub const SNAPSHOTS_MAX: usize = 64;
-/// The memory that they may be charged together, in bytes, unless the cluster has another limit.
+/// The memory that all snapshots together may take, in bytes, unless the cluster has another limit.
 pub const SNAPSHOTS_MEMORY_BYTES: u64 = 1 << 30;
 /// Longest name of a schedule, in bytes. Its snapshots add their time to it.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = 200;
 /// The intervals of a schedule, in nanoseconds: from a second to ten years.
 pub const SCHEDULE_INTERVALS_NS: RangeInclusive<u64> = 1_000_000_000..=316_000_000_000_000_000;
-/// Highest number of inodes and names that one answer to `Differences` examines, and the largest total of its paths.
+/// Highest number of inodes and names that one answer to `Differences` examines.
 pub const DIFFERENCES_ANSWER_STEPS_MAX: usize = 8192;
+/// Largest total of the paths in that answer, in bytes.
 pub const DIFFERENCES_ANSWER_PATH_BYTES_MAX: usize = 1 << 20;
 
 /// Highest number of checks of one transaction, and of its steps.
 pub const TRANSACTION_STEPS_MAX: usize = 128;
 /// Largest total of the contents that one transaction writes, in bytes.
 pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
-/// Highest number of its pieces: each file may end in a short one, and need a spare one.
+/// Highest number of pieces in which these contents are sent. Each file may end in a short piece, and need a spare one.
 pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
 
 /// Largest content of one compare-and-swap on a mount, in bytes.
@@ -149,13 +160,14 @@ pub const STAGED_BYTES_MAX: usize = 4 * STAGED_CONTENT_BYTES_MAX;
 
 /// A change of a file has an event for each of its names, up to this number. With more, watchers are told to rescan.
 pub const EVENT_NAMES_MAX: usize = 16;
-/// The same for the size of all events of one entry, in bytes.
+/// Largest total of the events of one entry, in bytes. With more, watchers are told to rescan.
 pub const ENTRY_EVENTS_BYTES_MAX: usize = 1 << 20;
 /// Memory in which a node keeps the latest events, in bytes.
 pub const HISTORY_BYTES_MAX: usize = 16 << 20;
 /// Memory for the listing with which a watcher may begin, in bytes. Each name counts for its path and
 /// [`INITIAL_EVENT_BYTES`] more.
 pub const INITIAL_EVENTS_BYTES_MAX: usize = 1 << 30;
+/// What each name adds to that listing besides its path, in bytes.
 pub const INITIAL_EVENT_BYTES: usize = 100;
 /// Highest number of files whose close one entry reports.
 pub const CLOSED_FILES_MAX: usize = 1000;
@@ -163,6 +175,7 @@ pub const CLOSED_FILES_MAX: usize = 1000;
 /// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data that a request holds
 /// while it waits count as one more request. A waiting read holds none.
 pub const FUSE_REQUESTS_MAX: usize = 8192;
+/// So many bytes of data count as one request for [`FUSE_REQUESTS_MAX`].
 pub const FUSE_REQUEST_DATA_BYTES: usize = 32 << 10;
 /// The reads that one mount serves at a time ask for at most so many bytes. Further reads wait for their turn.
 pub const FUSE_READ_BYTES_MAX: usize = 64 << 20;
@@ -173,16 +186,16 @@ pub const FUSE_LOCK_WAITS_MAX: usize = 16_384;
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Bytes of a body covered by one checksum.
 pub const BODY_CHECKSUM_BYTES: usize = 16 << 10;
-/// Bytes of log since the last snapshot that trigger the next one, unless the state is large.
+/// Bytes of log since the last Raft snapshot that trigger the next one, unless the state is large.
 pub const SNAPSHOT_AFTER_BYTES: u64 = 128 << 20;
 
 /// Default read rate of the scrub while no requests are waiting, in bytes per second.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 
-/// Highest number of states that a node keeps for backups at the same time. Each takes memory for what has changed
-/// since.
+/// Highest number of views that a node keeps for backups at the same time. Each view takes memory for what has changed
+/// since its index.
 pub const VIEWS_MAX: usize = 8;
-/// How long a node keeps such a state after its last use, in seconds.
+/// How long a node keeps a view after its last use, in seconds.
 pub const VIEW_IDLE_SECONDS: u64 = 60;
 
 /// Largest header of a frame between nodes or from a client, in bytes.
@@ -193,7 +206,8 @@ pub const FRAME_BODY_BYTES_MAX: usize = 8 << 20;
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
 /// Highest number of concurrent clients of a node's own protocol, mounts included. Other nodes do not count.
 pub const CLIENTS_MAX: usize = 10_000;
-/// A node accepts one client for so many files that it may open. The others are for its log, its peers and its ports.
+/// A node accepts one client for every so many files that its process may open. The remaining files are for its log,
+/// its peers and its ports.
 pub const OPEN_FILES_PER_CLIENT: usize = 4;
 
 /// Longest first line of a cs733 request, in bytes, without its CRLF. The original specifies "less than 500".
@@ -210,12 +224,12 @@ pub const CS733_IDLE_SECONDS_MAX: u64 = 600;
 pub const CS733_IDLE_CROWDED_SECONDS: u64 = 10;
 /// Longest transfer of one cs733 request, and of its response, in seconds.
 pub const CS733_TRANSFER_SECONDS_MAX: u64 = 60;
-/// Timeout of the cluster for one cs733 request, in seconds.
+/// How long one cs733 request may wait for the cluster, in seconds.
 pub const CS733_OPERATION_SECONDS_MAX: u64 = 30;
 
 /// Highest number of concurrent connections to the metrics of one node or mount.
 pub const MONITOR_CONNECTIONS_MAX: usize = 128;
-/// Largest header of an HTTP request for them, in bytes.
+/// Largest header of an HTTP request for metrics, in bytes.
 pub const MONITOR_HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// Limits `connections` to one `part`th of the files that this process may open. The log needs files as well, and a
@@ -230,8 +244,8 @@ const _: () = assert!(COMMAND_BYTES_MAX > XATTR_VALUE_BYTES_MAX + XATTR_NAME_BYT
 const _: () = assert!(XATTR_VALUE_BYTES_MAX <= XATTRS_BYTES_MAX);
 // All inherited attributes fit into a new inode, so creating one cannot fail because of them.
 const _: () = assert!(2 * (ACL_BYTES_MAX + XATTR_NAME_BYTES_MAX) <= XATTRS_BYTES_MAX);
-// The longest listing fits into a frame with its dependencies. Attributes take less than 160 bytes, the rest of an
-// object 16.
+// The longest listing fits into a frame with its dependencies. Besides its name, an entry takes less than 160 bytes,
+// and a dependency less than 16.
 const _: () = assert!(
     DIRECTORY_ANSWER_ENTRIES_MAX * (NAME_BYTES_MAX + 160) + OBJECTS_MAX * (NAME_BYTES_MAX + 16)
         < FRAME_HEADER_BYTES_MAX

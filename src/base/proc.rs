@@ -1,4 +1,8 @@
-//! The files of a thread in `/proc`, and the system calls that tell the same. Only reading `stat` can block.
+//! What Linux tells about other threads and processes, in `/proc` and through system calls.
+//!
+//! A FUSE request names only the id of the calling thread (`tid`). From that id, a mount learns here which process has
+//! called, for example, and whether the process is exiting. A thread may end at any moment, or be hidden from this
+//! process, so each function has a result for that case. Of the files in `/proc`, only `stat` can block its reader.
 
 use procfs_core::FromRead;
 use std::path::PathBuf;
@@ -12,12 +16,13 @@ pub fn is_own() -> bool {
     *IS_OWN
 }
 
-/// `None`: the file would be that of another thread.
+/// The path of a thread's file in `/proc`. `None`: `/proc` is of another pid namespace, where the id means another
+/// thread.
 pub fn path(tid: u32, file: &str) -> Option<PathBuf> {
     is_own().then(|| format!("/proc/{tid}/{file}").into())
 }
 
-/// `None`: the thread has ended, or is hidden from this process.
+/// The content of a thread's file in `/proc`. `None`: the thread has ended, or is hidden from this process.
 pub fn read(tid: u32, file: &str) -> Option<String> {
     // The name of a thread is bytes: the kernel may have cut it within a character.
     let bytes = std::fs::read(path(tid, file)?).ok()?;
@@ -29,6 +34,7 @@ pub fn parse<T: FromRead>(tid: u32, file: &str) -> Option<T> {
     T::from_read(read(tid, file)?.as_bytes()).ok()
 }
 
+/// The content of the file `status`, which has lines such as `Tgid:   4711`.
 pub fn status(tid: u32) -> Option<String> {
     read(tid, "status")
 }
@@ -46,28 +52,35 @@ pub fn number(tid: u32, key: &str) -> Option<u32> {
     field(&status(tid)?, key)?.split_whitespace().next()?.parse().ok()
 }
 
-/// `None`: the process has ended, or is about to.
+/// The name of a thread. `None`: its process has ended, or is about to.
 pub fn living_name(tid: u32) -> Option<String> {
     let status = status(tid)?;
-    // A process gives up its memory first.
-    field(&status, "VmSize:")?;
+    if !has_memory(&status) {
+        return None;
+    }
     field(&status, "Name:").map(String::from)
 }
 
-/// In a container, process 1 may be any program.
+/// A process that exits gives up its memory first, and its status then lacks this line.
+fn has_memory(status: &str) -> bool {
+    field(status, "VmSize:").is_some()
+}
+
+/// Whether this is systemd or init. The id does not suffice, because in a container, process 1 may be any program.
 pub fn is_service_manager(tid: u32) -> bool {
     tid == 1 && matches!(living_name(tid).as_deref(), Some("systemd" | "init"))
 }
 
 /// Whether the thread is ending, and only closes its files.
 pub fn is_exiting(tid: u32) -> bool {
-    status(tid).is_some_and(|status| field(&status, "VmSize:").is_none())
+    status(tid).is_some_and(|status| !has_memory(&status))
 }
 
-/// `false` also if the thread is hidden from this process.
+/// Whether the process of this thread has no other threads. `false` also if the thread is hidden from this process.
 pub fn is_only_thread(tid: u32) -> bool {
-    // The directory has two links, and one for each thread. Reading the status would take several times as long.
-    path(tid, "task").is_some_and(|threads| rustix::fs::stat(threads).is_ok_and(|found| found.st_nlink == 3))
+    // The directory `task` has two links, and one for each thread. Reading the status would take several times as long.
+    let Some(threads) = path(tid, "task") else { return false };
+    rustix::fs::stat(threads).is_ok_and(|directory| directory.st_nlink == 3)
 }
 
 /// Whether all threads of a process are exiting, or have ended.
@@ -76,13 +89,13 @@ pub fn is_ending(pid: u32) -> bool {
     numbers_in(threads).all(|tid| is_exiting(tid) || has_ended(tid))
 }
 
-/// Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
+/// Whether a thread has ended. Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
 pub fn has_ended(tid: u32) -> bool {
     // SAFETY: the call takes only a number.
     tid != 0 && unsafe { libc::getsid(tid as libc::pid_t) } < 0
 }
 
-/// The SID of a thread; 0: unknown.
+/// The id of a thread's process session, as setsid(2) creates it; 0: unknown.
 pub fn sid_of(tid: u32) -> u32 {
     if tid == 0 {
         return 0;
@@ -94,6 +107,7 @@ pub fn sid_of(tid: u32) -> u32 {
 
 /// The id of a thread's process.
 pub fn process_of(tid: u32) -> Option<u32> {
+    // tgkill(2) finds the thread only if its id is also that of its process.
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
     let is_main_thread = tid == 0 || unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
@@ -101,7 +115,8 @@ pub fn process_of(tid: u32) -> Option<u32> {
 
 /// A link for each open file of a thread. Empty if this process may not list them.
 pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
-    path(tid, "fd").into_iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path())
+    let entries = path(tid, "fd").and_then(|directory| std::fs::read_dir(directory).ok());
+    entries.into_iter().flatten().filter_map(Result::ok).map(|entry| entry.path())
 }
 
 /// The ids of all processes.
@@ -114,6 +129,7 @@ pub fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
+/// The names in a directory that are numbers.
 fn numbers_in(directory: std::fs::ReadDir) -> impl Iterator<Item = u32> {
     directory.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-/// Control characters as `\n` or `\u{1b}`, because they could move a cursor or imitate other output, and bytes that are
-/// not UTF-8 as `\xff`. All other text stays unchanged.
+/// Text that is safe to print. Control characters become `\n` or `\u{1b}`, because they could move a cursor or imitate
+/// other output. Bytes that are not UTF-8 become `\xff`. All other text stays unchanged.
 pub fn printable(text: &[u8]) -> String {
     escaped(text, char::is_control)
 }
 
-/// Bytes that are not UTF-8 as `\xff`. All other text stays unchanged.
+/// Text that is valid Unicode. Bytes that are not UTF-8 become `\xff`. All other text stays unchanged.
 pub fn unicode(text: &[u8]) -> String {
     escaped(text, |_| false)
 }
@@ -44,11 +44,13 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
-/// An error in lower case, without the number that `std::io::Error` appends.
+/// An error that begins in lower case, without the number that `std::io::Error` appends.
 pub fn plain(why: &dyn fmt::Display) -> String {
     let text = why.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    text.chars().take(1).flat_map(char::to_lowercase).chain(text.chars().skip(1)).collect()
+    let without_number = text.split(" (os error").next().unwrap_or(&text);
+    let mut characters = without_number.chars();
+    let Some(first) = characters.next() else { return String::new() };
+    first.to_lowercase().chain(characters).collect()
 }
 
 #[cfg(test)]

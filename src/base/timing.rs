@@ -1,5 +1,7 @@
-//! The durations on which safety or fail-over depends. After each group, assertions check at compile time that the
-//! durations fit together.
+//! The durations on which safety or failover depends.
+//!
+//! These durations depend on each other. For example, a lease for reads must end before another leader can be elected,
+//! or its holder could give stale answers. After each group, assertions check such relations at compile time.
 //!
 //! Deliberately absent: pauses, poll intervals and timeouts on which nothing else depends, which stand beside their
 //! code, and the lifetimes that users choose, which are [limits](crate::limits).
@@ -19,10 +21,11 @@ const fn ns(duration: Duration) -> u64 {
 
 /// The part of each lease that its holder does not use, because two clocks may run at different rates.
 pub const CLOCK_RATE_MARGIN: f64 = 0.1;
-/// Changes keep the order of their times while the clocks of leaders differ by at most so much. After a smaller step
-/// back, times stand still for as long, and programs that compare whole seconds miss changes.
+/// Changes keep the order of their times while the clocks of leaders differ by at most so much. If the clock steps back
+/// by less, the times of files stand still until it has caught up, and programs that compare whole seconds miss
+/// changes.
 pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
-/// A queued change may move the wall time so far ahead of the leader's clock.
+/// A change that a mount with write-behind has queued may move the wall time so far ahead of the leader's clock.
 pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
 
 const _: () = assert!(CLOCK_AHEAD_NS_MAX < CLOCK_SKEW_NS_MAX);
@@ -36,9 +39,10 @@ const fn usable_ns(lease_ns: u64) -> u64 {
 
 /// The time between two heartbeats of a leader.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
-/// The shortest random time that a follower waits after its voter lease, before the follower campaigns.
+/// A voter that has heard its leader elects nobody else during its *voter lease*. After that lease, a follower waits
+/// for a random time before it campaigns. This is the shortest such time.
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The longest such time. It is also the voter lease: a voter that has heard its leader elects nobody else for so long.
+/// The longest such time. It is also the length of the voter lease.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(900);
 /// So long after the last heartbeat, every follower has begun an election.
 const ELECTION_NS: u64 = 2 * ns(ELECTION_TIMEOUT_MAX);
@@ -46,7 +50,7 @@ const ELECTION_NS: u64 = 2 * ns(ELECTION_TIMEOUT_MAX);
 pub const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// How long a node waits for a read index from the leader.
 pub const READ_INDEX_TIME: Duration = Duration::from_secs(5);
-/// A new leader that has seen a stamp so recently assumes a fail-over, and does not ask how much time has passed.
+/// A new leader that has seen a stamp so recently assumes a failover, and does not ask how long the cluster was down.
 pub const DOWNTIME_MIN: Duration = Duration::from_secs(3);
 
 const _: () = assert!(2 * ns(HEARTBEAT_INTERVAL) < ns(ELECTION_TIMEOUT_MIN));
@@ -60,13 +64,14 @@ const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(DOWNTIME_MIN));
 /// How long sent data may stay unacknowledged, or the receive window closed, before the connection is closed
 /// (`TCP_USER_TIMEOUT`). A network or a disk that stalls for ten seconds breaks no connection.
 pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
-/// The same for connections that a node opens for votes and heartbeats. These messages are small, so a live peer
-/// accepts them at once. A leader that can send but not receive must stop sending soon, so that another can be elected.
+/// Replaces [`UNACKNOWLEDGED_MAX`] for the connections that a node opens for votes and heartbeats. These messages are
+/// small, so a live peer accepts them at once. A leader that can send but not receive must stop sending soon, so that
+/// another node can be elected.
 pub const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
 
 const _: () = assert!(ns(CONTROL_UNACKNOWLEDGED_MAX) + ELECTION_NS < ns(DEFAULT_TIMEOUT));
 
-// The fail-over of clients
+// The failover of clients
 
 /// How long a mount or the library waits for the cluster, unless the user chooses another time.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,15 +79,15 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 pub const TRY_TIME: Duration = Duration::from_secs(8);
 /// How often a client asks its node for the members.
 pub const ROSTER_INTERVAL: Duration = Duration::from_secs(1);
-/// If that response takes longer, the client probes all nodes.
+/// If the list of members takes longer than this, the client probes all nodes.
 pub const ROSTER_LATE_TIME: Duration = Duration::from_millis(150);
 /// How long a node may take to answer a probe.
 pub const PROBE_TIME: Duration = Duration::from_millis(600);
 /// A mount counts the majority as lost if the majority does not answer in this time.
 pub const OUTAGE_TIME: Duration = Duration::from_secs(4);
-/// The same for a subcommand.
+/// A subcommand counts the majority as lost if the majority does not answer in this time.
 pub const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a subcommand that sets up, remounts or shuts down a machine.
+/// Replaces [`MAJORITY_TIMEOUT`] for a subcommand that sets up, remounts or shuts down a machine.
 pub const MAJORITY_TIMEOUT_LONG: Duration = Duration::from_secs(10);
 
 /// A client leaves a silent node within this time.
@@ -106,9 +111,10 @@ pub const LEASE_RENEW_AFTER: Duration = Duration::from_millis(150);
 pub const LEASED_REQUEST_TIME: Duration = Duration::from_millis(600);
 /// The longest time for which the kernel caches attributes.
 pub const ATTRIBUTE_CACHE_TIME: Duration = Duration::from_millis(100);
-/// The kernel counts that time from when the caller continues. So that time ends this much before the lease.
+/// The kernel's time for cached attributes begins only when the calling thread runs again. To allow for that delay, a
+/// mount grants a time that ends this much before its lease.
 pub const ATTRIBUTE_SCHEDULING_TIME: Duration = Duration::from_millis(100);
-/// How long a mount remembers that the kernel may have cached attributes. The caller may continue late.
+/// How long a mount remembers that the kernel may have cached attributes. The calling thread may run again late.
 pub const ATTRIBUTE_RECORD_TIME: Duration = Duration::from_secs(2);
 /// How long a change waits for a stalled thread that may cache a name. This delays the renewal of the lease too.
 pub const STALLED_THREAD_TIME: Duration = Duration::from_millis(50);
@@ -128,9 +134,9 @@ const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 
 /// The longest time between two renewals of a session.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// The same for a mount at rest, whose session holds nothing.
+/// The longest time between two renewals of an idle mount's session, which holds nothing.
 pub const IDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
-/// A mount at rest that is silent for longer may have failed. This is also the longest time between two ticks.
+/// An idle mount that is silent for longer may have failed. This is also the longest time between two ticks.
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long one renewal may take.
 pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
@@ -138,7 +144,8 @@ pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
 pub const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// If no entry was committed for so long, renewals may have been lost.
 pub const COMMIT_BREAK_TIME: Duration = Duration::from_secs(5);
-/// Within this time, every live client renews its session. A leader ends sessions only after so long without a break.
+/// Within this time, every live client renews its session. A leader ends sessions only after it has committed entries
+/// for so long without a break.
 pub const ALL_RENEWED_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_add(KEEP_ALIVE_TIME);
 /// How long a mount may be silent if nobody needs what the mount holds. The term is from Linux's NFS server.
 pub const COURTESY_NS: u64 = 600_000_000_000;
@@ -152,36 +159,38 @@ const _: () = assert!(2 * ns(IDLE_SILENCE_MAX) + SESSION_TTL_NS < COURTESY_NS);
 
 // Fencing
 
-/// A leader proposes no command whose client has last heard the cluster time so long ago.
+/// A leader refuses a command if the newest cluster time that its client knows is older than this.
 pub const COMMAND_AGE_NS_MAX: u64 = 10_000_000_000;
 /// A session that has executed a command so recently counts as alive.
 pub const SESSION_CONFIRMED_TIME: Duration = Duration::from_millis(500);
-/// The caller of a request counts as alive for so long, because asking the kernel takes time.
+/// A mount assumes for so long that the caller of a request is still alive, because asking the kernel takes time.
 pub const CALLER_ALIVE_TIME: Duration = Duration::from_millis(100);
-/// `keelfs lock` kills its command so long before the kernel would kill both processes.
+/// `keelfs lock` kills its command so long before the kernel would kill both the command and `keelfs lock` itself.
 pub const LOCK_KILL_AHEAD: Duration = Duration::from_millis(150);
 
 /// The holder of a lock has a sixth of the lock's lifetime to stop. The lock passes on another sixth later.
 const LOCK_SIXTH_NS_MIN: u64 = *SESSION_LIFETIMES_NS.start() / 6;
 
-// An idle client hears the cluster time with each renewal. After a rest, its first command needs a second try.
+// A client hears the cluster time with each renewal. An idle mount renews less often, so its first command needs a
+// second try.
 const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
 const _: () = assert!(3 * ns(CALLER_ALIVE_TIME) < LOCK_SIXTH_NS_MIN);
 const _: () = assert!(ns(LOCK_KILL_AHEAD) < LOCK_SIXTH_NS_MIN);
 
-// Delegations for write-behind
+// Delegations for write-behind. A *holder* is a mount that has a delegation. Its *shadow* is its own state of the
+// delegated inodes. A request of another client *recalls* the delegation.
 
-/// How long other clients wait for a silent holder by default, and at most if the holder's key is limited.
+/// How long other clients wait for a silent holder by default, and at most if the holder's certificate is scoped.
 pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
-/// A holder uses its shadow for so long after its last confirmed entry was first sent.
+/// A holder uses its shadow for so long after it has first sent the last entry that the cluster has confirmed.
 pub const SHADOW_VALID_TIME: Duration = Duration::from_secs(2);
 /// A holder returns everything after this time, so that a holder that dies blocks only what it has just used.
 pub const DELEGATION_HOLD_TIME: Duration = Duration::from_secs(10);
-/// After this time, and the time for sending their data, queued entries go to another node. The time doubles up to
-/// [`TRY_TIME`].
+/// If a node has not confirmed queued entries after this time, plus the time for sending their data, they go to another
+/// node. The time doubles up to [`TRY_TIME`].
 pub const FLUSH_TRY_TIME: Duration = Duration::from_secs(2);
-/// A request with less time recalls nothing. A listing that is only read ahead has less.
+/// A request that has less time left than this recalls no delegation. A listing that is only read ahead has less.
 pub const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
 /// How long one try of a command waits for a recall. Each try renews the session of the command.
 pub const RECALL_TRY_TIME: Duration = Duration::from_millis(400);
@@ -198,7 +207,7 @@ const DELEGATION_LIFETIME_NS_MIN: u64 = *DELEGATION_LIFETIMES_NS.start();
 const _: () = assert!(DELEGATION_LIFETIME_NS < ns(DEFAULT_TIMEOUT));
 const _: () = assert!(DELEGATION_LIFETIME_NS_MIN <= DELEGATION_LIFETIME_NS);
 const _: () = assert!(4 * ns(SHADOW_VALID_TIME) < DELEGATION_LIFETIME_NS_MIN);
-// A fail-over costs a holder no delegation.
+// A holder keeps its delegations through a failover.
 const _: () = assert!(ns(FLUSH_TRY_TIME) + ELECTION_NS < DELEGATION_LIFETIME_NS_MIN);
 const _: () = assert!(ns(RECALL_TIME_MIN) < ns(RECALL_TRY_TIME));
 const _: () = assert!(ns(RECALL_TRY_TIME) < *SESSION_LIFETIMES_NS.start());

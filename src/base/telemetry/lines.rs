@@ -1,5 +1,8 @@
-//! The way of lines to the log of a server. A thread writes them, because a full pipe or a slow disk must stop nothing
-//! else. Lines that do not fit into its queue are dropped and counted.
+//! Writes the log messages of a server, without ever blocking the server for long.
+//!
+//! A write to a full pipe or a slow disk can take any time, and must not stop heartbeats or requests. So [`Lines`] puts
+//! each line into a queue, and a separate thread writes it. Lines that do not fit into the queue are dropped and
+//! counted. When the log has caught up, it gets a line such as "3 lines were dropped".
 
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -12,71 +15,85 @@ const LINE_TIME: Duration = Duration::from_millis(5);
 /// The last line says why the process ends, so it is worth the wait for a busy machine or a slow disk.
 const FLUSH_TIME: Duration = Duration::from_secs(3);
 
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { is_used: false, lines: VecDeque::new(), bytes: 0, dropped: 0 });
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { has_thread: false, lines: VecDeque::new(), bytes: 0, dropped: 0 });
+/// Signals that a line was queued or written.
 static CHANGED: Condvar = Condvar::new();
 
 struct Queue {
-    is_used: bool,
+    /// Whether the thread that writes the lines was started.
+    has_thread: bool,
     lines: VecDeque<Vec<u8>>,
-    /// With those of the line that is being written.
+    /// The bytes of `lines`, and of the line that is being written.
     bytes: usize,
+    /// How many lines did not fit into the queue, or could not be written.
     dropped: u64,
 }
 
-/// Takes one line with each write. Until [`start`], it is standard error.
+/// The writer of log messages. Each `write` must be one line. Until [`start`], the lines go straight to standard error.
 pub struct Lines;
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> Result<usize> {
         let mut queue = QUEUE.lock();
-        if !queue.is_used {
+        if !queue.has_thread {
             return stderr().write(line);
         }
         if queue.bytes + line.len() > QUEUED_BYTES_MAX {
             queue.dropped += 1;
             return Ok(line.len());
         }
+
+        let log_keeps_up = queue.bytes == 0;
         queue.lines.push_back(line.into());
         queue.bytes += line.len();
         CHANGED.notify_all();
-        if queue.bytes == line.len() {
+        if log_keeps_up {
             CHANGED.wait_while_for(&mut queue, |queue| queue.bytes > 0, LINE_TIME);
         }
         Ok(line.len())
     }
 
-    /// Gives up if the log is stuck.
+    /// Wait until all lines are written. Gives up if the log is stuck.
     fn flush(&mut self) -> Result<()> {
         CHANGED.wait_while_for(&mut QUEUE.lock(), |queue| queue.bytes > 0, FLUSH_TIME);
         Ok(())
     }
 }
 
-/// From now on, a thread passes the lines to this function.
-pub fn start(mut write: impl FnMut(&[u8]) -> Result<()> + Send + 'static) {
-    let run = move || {
-        let mut reported = 0;
-        loop {
-            let mut queue = QUEUE.lock();
-            CHANGED.wait_while(&mut queue, |queue| queue.lines.is_empty());
-            let line = queue.lines.pop_front().unwrap_or_default();
-            let missing = if queue.lines.is_empty() { queue.dropped - reported } else { 0 };
-            drop(queue);
-            let has_failed = write(&line).is_err();
-            let note = || format!("keelfs: {missing} lines were dropped, because the log did not take them\n");
-            if missing > 0 && write(note().as_bytes()).is_ok() {
-                reported += missing;
-            }
-            let mut queue = QUEUE.lock();
-            queue.bytes -= line.len();
-            queue.dropped += u64::from(has_failed);
-            CHANGED.notify_all();
-        }
-    };
-    let is_used = std::thread::Builder::new().name("lines".into()).spawn(run).is_ok();
-    QUEUE.lock().is_used = is_used;
+/// Start the thread, which from now on passes the lines to `write`.
+pub fn start(write: impl FnMut(&[u8]) -> Result<()> + Send + 'static) {
+    let thread = std::thread::Builder::new().name("lines".into()).spawn(move || write_lines(write));
+    QUEUE.lock().has_thread = thread.is_ok();
 }
 
+fn write_lines(mut write: impl FnMut(&[u8]) -> Result<()>) {
+    // How many of the dropped lines the log has been told about.
+    let mut reported = 0;
+    loop {
+        let mut queue = QUEUE.lock();
+        CHANGED.wait_while(&mut queue, |queue| queue.lines.is_empty());
+        let line = queue.lines.pop_front().unwrap_or_default();
+        // Dropped lines are reported after the last line in the queue.
+        let missing = if queue.lines.is_empty() { queue.dropped - reported } else { 0 };
+        drop(queue);
+
+        let has_failed = write(&line).is_err();
+        if missing > 0 {
+            let report = format!("keelfs: {missing} lines were dropped, because the log did not take them\n");
+            let is_reported = write(report.as_bytes()).is_ok();
+            if is_reported {
+                reported += missing;
+            }
+        }
+
+        let mut queue = QUEUE.lock();
+        queue.bytes -= line.len();
+        queue.dropped += u64::from(has_failed);
+        CHANGED.notify_all();
+    }
+}
+
+/// How many lines this process has dropped.
 pub fn dropped() -> u64 {
     QUEUE.lock().dropped
 }

@@ -1,5 +1,7 @@
-//! Logging of repeated warnings. The first is logged at once. Pending ones of the same kind are counted, and logged as
-//! one line per interval. The intervals grow as long as the warnings continue.
+//! Keeps repeated warnings from flooding the log.
+//!
+//! The first warning of a kind is logged at once. Later ones of that kind are counted, and logged as one line per
+//! interval: "garbage from port 9 (100 such messages in 10 s)". The intervals grow as long as the warnings continue.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -13,6 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Highest number of kinds that are distinguished at one time. Further ones are treated as one kind.
 const KINDS_MAX: usize = 32;
+/// The kind of those further warnings.
 const OTHERS: &str = "";
 
 /// Logs warnings about one subject. Must be used within a tokio runtime.
@@ -35,9 +38,9 @@ impl Repeated {
     pub fn warn(&self, kind: &str, message: impl Display) {
         let mut kinds = self.kinds.lock();
         let kind = if kinds.len() < KINDS_MAX || kinds.contains_key(kind) { kind } else { OTHERS };
-        if let Some(later) = kinds.get_mut(kind) {
-            later.count += 1;
-            later.newest = message.to_string();
+        if let Some(pending) = kinds.get_mut(kind) {
+            pending.count += 1;
+            pending.newest = message.to_string();
             return;
         }
         kinds.insert(kind.into(), Pending::default());
@@ -54,10 +57,11 @@ async fn log_count(kinds: Weak<Mutex<Kinds>>, kind: String) {
         sleep(interval).await;
         let Some(kinds) = kinds.upgrade() else { return };
         let mut kinds = kinds.lock();
-        let Some(Pending { count: count @ 1.., newest }) = kinds.get_mut(&kind).map(std::mem::take) else {
+        let Pending { count, newest } = kinds.get_mut(&kind).map(std::mem::take).unwrap_or_default();
+        if count == 0 {
             kinds.remove(&kind);
             return;
-        };
+        }
         drop(kinds);
         tracing::warn!("{newest} ({count} such messages in {} s)", interval.as_secs());
         interval = INTERVAL_MAX.min(3 * interval);

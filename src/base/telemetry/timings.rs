@@ -17,11 +17,12 @@ const SHARDS: usize = 16;
 #[derive(Debug)]
 pub struct Timings {
     names: &'static [&'static str],
-    /// For each shard, one for each name.
+    /// The counters of the first shard, one for each name, then those of the second shard, and so on.
     counters: Box<[Counters]>,
 }
 
-/// Two cache lines, because processors fetch them in pairs.
+/// The counters of one kind of operation in one shard. They fill two cache lines, because processors fetch these in
+/// pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Counters {
@@ -55,22 +56,22 @@ pub struct Histogram {
 }
 
 impl Timings {
-    /// Operations without a name are counted and not reported.
+    /// Counters for the kinds of operations with these names. A kind with an empty name is counted, but not reported.
     pub fn new(names: &'static [&'static str]) -> Timings {
         Timings { names, counters: std::iter::repeat_with(Counters::default).take(SHARDS * names.len()).collect() }
     }
 
     /// Count an operation. `kind`: the position of its name. A kind beyond the names is ignored.
     pub fn record(&self, kind: usize, time: Duration) {
-        let own = self.counters.chunks(self.names.len()).nth(shard());
-        let Some(counters) = own.and_then(|own| own.get(kind)) else { return };
+        let own_shard = self.counters.chunks(self.names.len()).nth(shard());
+        let Some(counters) = own_shard.and_then(|shard| shard.get(kind)) else { return };
         let nanoseconds = time.as_nanos() as u64;
         let bucket = BOUNDS_US.partition_point(|bound| bound * 1000 < nanoseconds);
         counters.buckets[bucket].fetch_add(1, Relaxed);
         counters.nanoseconds.fetch_add(nanoseconds, Relaxed);
     }
 
-    /// Count an operation that begins now, when the returned value is dropped.
+    /// Begin an operation. It is counted when the returned value is dropped.
     pub fn begin(&self, kind: usize) -> Running<'_> {
         Running { timings: self, kind, begun: Instant::now() }
     }
@@ -80,12 +81,17 @@ impl Timings {
         named.map(|(kind, name)| (*name, self.histogram(kind)))
     }
 
+    /// Add up the counters of one kind in all shards.
     fn histogram(&self, kind: usize) -> Histogram {
-        let (mut counts, mut nanoseconds) = ([0; BOUNDS_US.len() + 1], 0);
+        let mut counts = [0; BOUNDS_US.len() + 1];
+        let mut nanoseconds = 0;
         for counters in self.counters.iter().skip(kind).step_by(self.names.len()) {
-            counts.iter_mut().zip(&counters.buckets).for_each(|(count, bucket)| *count += bucket.load(Relaxed));
+            for (count, bucket) in counts.iter_mut().zip(&counters.buckets) {
+                *count += bucket.load(Relaxed);
+            }
             nanoseconds += counters.nanoseconds.load(Relaxed);
         }
+
         let bounds = BOUNDS_US.iter().map(|bound| *bound as f64 / 1e6).chain([f64::INFINITY]);
         let count = counts.iter().sum();
         Histogram { buckets: bounds.zip(counts).collect(), count, seconds: nanoseconds as f64 / 1e9 }
