@@ -1,80 +1,149 @@
-//! Access control lists as acl(5) prints them, and in the format that Linux stores (`fs/commands/acl.rs`).
+//! Converts access control lists between their text in archives and the bytes that Linux stores.
+//!
+//! The text is that of acl(5): an entry such as `user:1000:rw-` on each line. The stored form is a version, and then
+//! eight bytes for each entry: the tag and the permissions with 16 bits each, and the id with 32 bits, all in
+//! little-endian order. `fs/commands/acl.rs` reads that form.
 
 use super::record::number;
 use super::types::Result;
+use std::collections::HashMap;
 use std::process::Command;
 
-/// The word of an entry, and its tags without and with an id.
-const TAGS: [(&str, u8, u8); 4] = [("user", 1, 2), ("group", 4, 8), ("mask", 16, 0), ("other", 32, 0)];
-const BITS: [(u8, char); 3] = [(4, 'r'), (2, 'w'), (1, 'x')];
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
+const ENTRY_BYTES: usize = 8;
+/// The id in an entry that names no user or group.
+const NO_ID: u32 = u32::MAX;
+/// The bit and the letter of each permission.
+const PERMISSIONS: [(u8, char); 3] = [(4, 'r'), (2, 'w'), (1, 'x')];
 
-/// AclParser stay numbers.
+// The tags, which say to whom an entry applies.
+const NO_TAG: u8 = 0;
+const OWNER: u8 = 1;
+const NAMED_USER: u8 = 2;
+const OWNING_GROUP: u8 = 4;
+const NAMED_GROUP: u8 = 8;
+const MASK: u8 = 16;
+const OTHER: u8 = 32;
+
+/// The word with which an entry begins in the text, and the tags that the word stands for.
+struct Class {
+    word: &'static str,
+    tag_without_id: u8,
+    /// [`NO_TAG`] if such an entry cannot have an id.
+    tag_with_id: u8,
+}
+
+const CLASSES: [Class; 4] = [
+    Class { word: "user", tag_without_id: OWNER, tag_with_id: NAMED_USER },
+    Class { word: "group", tag_without_id: OWNING_GROUP, tag_with_id: NAMED_GROUP },
+    Class { word: "mask", tag_without_id: MASK, tag_with_id: NO_TAG },
+    Class { word: "other", tag_without_id: OTHER, tag_with_id: NO_TAG },
+];
+
+struct Entry {
+    tag: u8,
+    permissions: u8,
+    id: u32,
+}
+
+impl Entry {
+    fn encode(&self) -> [u8; ENTRY_BYTES] {
+        let id = self.id.to_le_bytes();
+        [self.tag, 0, self.permissions, 0, id[0], id[1], id[2], id[3]]
+    }
+}
+
+/// The text of a stored list, with users and groups as numbers. `None`: the list is invalid.
 pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
-    for entry in list.get(VERSION.len()..)?.chunks_exact(8) {
-        let [tag, _, bits, _, id @ ..] = entry else { return None };
-        let (field, plain, _) = TAGS.iter().find(|(_, plain, named)| plain == tag || named == tag)?;
-        let id = if plain == tag { String::new() } else { u32::from_le_bytes(id.try_into().ok()?).to_string() };
-        let letters: String = BITS.iter().map(|(bit, letter)| if bits & bit != 0 { *letter } else { '-' }).collect();
-        text.push_str(&format!("{field}:{id}:{letters}\n"));
+    for entry in list.get(VERSION.len()..)?.chunks_exact(ENTRY_BYTES) {
+        let &[tag, _, permissions, _, ref id @ ..] = entry else { return None };
+        let class = CLASSES.iter().find(|class| class.tag_without_id == tag || class.tag_with_id == tag)?;
+        let id = u32::from_le_bytes(id.try_into().ok()?);
+        let who = if tag == class.tag_without_id { String::new() } else { id.to_string() };
+        let letters: String =
+            PERMISSIONS.iter().map(|(bit, letter)| if permissions & bit != 0 { *letter } else { '-' }).collect();
+        text.push_str(&format!("{}:{who}:{letters}\n", class.word));
     }
     Some(text.into_bytes())
 }
 
-/// The ids of the users and groups of this machine that were looked up.
+/// Parses the text of lists, and looks up the users and groups that they name on this machine.
 #[derive(Default)]
-pub struct AclParser(std::collections::HashMap<(&'static str, String), u32>);
+pub struct AclParser {
+    /// The ids that were looked up, by the word of the class and the name.
+    ids: HashMap<(&'static str, String), u32>,
+}
 
 impl AclParser {
-    /// Parse a list. GNU tar writes names instead of ids; bsdtar adds the id as a fourth part.
+    /// Convert the text of a list to the stored form.
     pub fn parse(&mut self, text: &[u8]) -> Result<Vec<u8>> {
-        let text = String::from_utf8_lossy(text);
-        let lines = text.split(['\n', ',']).filter_map(|line| line.split('#').next()).map(str::trim);
-        let mut entries =
-            lines.filter(|line| !line.is_empty()).map(|line| self.entry(line)).collect::<Result<Vec<_>>>()?;
-        // As setfacl does: Linux requires a mask beside named users and groups.
-        if entries.iter().any(|entry| matches!(entry[0], 2 | 8)) && entries.iter().all(|entry| entry[0] != 16) {
-            let bits = entries.iter().filter(|entry| matches!(entry[0], 2..=8)).fold(0, |bits, entry| bits | entry[2]);
-            entries.push([16, 0, bits, 0, 0xff, 0xff, 0xff, 0xff]);
+        let mut entries = Vec::new();
+        for line in String::from_utf8_lossy(text).split(['\n', ',']) {
+            let without_comment = line.split('#').next().unwrap_or_default().trim();
+            if !without_comment.is_empty() {
+                entries.push(self.parse_entry(without_comment)?);
+            }
         }
-        entries.sort_by_key(|entry| entry[0]);
-        Ok([&VERSION[..], entries.as_flattened()].concat())
+
+        // Linux requires a mask in a list with named users or groups. If the mask is missing, add it as setfacl does.
+        let has_named = entries.iter().any(|entry| matches!(entry.tag, NAMED_USER | NAMED_GROUP));
+        let has_mask = entries.iter().any(|entry| entry.tag == MASK);
+        if has_named && !has_mask {
+            let masked = entries.iter().filter(|entry| matches!(entry.tag, NAMED_USER | OWNING_GROUP | NAMED_GROUP));
+            let permissions = masked.fold(0, |all, entry| all | entry.permissions);
+            entries.push(Entry { tag: MASK, permissions, id: NO_ID });
+        }
+
+        entries.sort_by_key(|entry| entry.tag);
+        Ok(VERSION.into_iter().chain(entries.iter().flat_map(Entry::encode)).collect())
     }
 
-    fn entry(&mut self, line: &str) -> Result<[u8; 8]> {
+    /// GNU tar writes a name instead of the id, as in `user:ann:rw-`. bsdtar adds the id: `user:ann:rw-:1000`.
+    fn parse_entry(&mut self, line: &str) -> Result<Entry> {
         let invalid = || format!("its ACL has the invalid entry {line:?}");
         let parts: Vec<&str> = line.split(':').collect();
-        let (field, who, letters) = match parts[..] {
-            [field, letters] => (field, "", letters),
-            [field, who, letters] | [field, _, letters, who] => (field, who, letters),
+        let (word, who, letters) = match parts[..] {
+            [word, letters] => (word, "", letters),
+            [word, who, letters] | [word, _, letters, who] => (word, who, letters),
             _ => return Err(invalid()),
         };
-        let (field, plain, named) =
-            *TAGS.iter().find(|tag| tag.0 == field || tag.0[..1] == *field).ok_or_else(invalid)?;
-        let (tag, id) = match number(who.as_bytes()) {
-            _ if who.is_empty() => (plain, u32::MAX),
-            _ if named == 0 => return Err(invalid()),
-            Some(id) => (named, u32::try_from(id).map_err(|_| invalid())?),
-            None => (named, self.look_up(field, who)?),
+
+        // The word may be abbreviated to its first letter.
+        let class = CLASSES.iter().find(|class| class.word == word || class.word[..1] == *word).ok_or_else(invalid)?;
+        let permissions = PERMISSIONS.iter().filter(|(_, letter)| letters.contains(*letter)).map(|(bit, _)| bit).sum();
+        if who.is_empty() {
+            return Ok(Entry { tag: class.tag_without_id, permissions, id: NO_ID });
+        }
+        if class.tag_with_id == NO_TAG {
+            return Err(invalid());
+        }
+
+        let id = match number(who.as_bytes()) {
+            Some(id) => u32::try_from(id).map_err(|_| invalid())?,
+            None => self.look_up(class.word, who)?,
         };
-        let bits = BITS.iter().filter(|(_, letter)| letters.contains(*letter)).map(|(bit, _)| bit).sum();
-        let [a, b, c, d] = id.to_le_bytes();
-        Ok([tag, 0, bits, 0, a, b, c, d])
+        Ok(Entry { tag: class.tag_with_id, permissions, id })
     }
 
-    /// With getent(1), which also knows the users of a directory service if this program is linked statically.
-    fn look_up(&mut self, field: &'static str, name: &str) -> Result<u32> {
-        if let Some(id) = self.0.get(&(field, name.to_owned())) {
+    /// The id of the user or the group with this name. `class` is `user` or `group`.
+    fn look_up(&mut self, class: &'static str, name: &str) -> Result<u32> {
+        if let Some(id) = self.ids.get(&(class, name.to_owned())) {
             return Ok(*id);
         }
-        let found =
-            Command::new("getent").args(["--", if field == "user" { "passwd" } else { "group" }, name]).output();
-        let id = found.ok().and_then(|found| number(found.stdout.split(|byte| *byte == b':').nth(2)?)?.try_into().ok());
-        let id = id.ok_or_else(|| {
-            format!("its ACL names the {field} {name:?}, which this machine does not know; restore it on a machine that does")
+        let database = if class == "user" { "passwd" } else { "group" };
+        let id = getent_id(database, name).ok_or_else(|| {
+            format!("its ACL names the {class} {name:?}, which this machine does not know; restore it on a machine that does")
         })?;
-        self.0.insert((field, name.to_owned()), id);
+        self.ids.insert((class, name.to_owned()), id);
         Ok(id)
     }
+}
+
+/// Ask getent(1) for an id. It knows the users of a directory service even if this program is linked statically.
+fn getent_id(database: &str, name: &str) -> Option<u32> {
+    let output = Command::new("getent").args(["--", database, name]).output().ok()?;
+    // The line begins with `NAME:PASSWORD:ID:`.
+    let digits = output.stdout.split(|byte| *byte == b':').nth(2)?;
+    number(digits)?.try_into().ok()
 }

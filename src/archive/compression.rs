@@ -1,4 +1,7 @@
-//! Compressed archives. The name of a new one chooses its compression; an existing one is recognised by its content.
+//! Compressed archives: gzip, zstd and xz.
+//!
+//! The name of a new archive chooses its compression: `a.tar.zst` gets zstd. An existing archive may come from a pipe,
+//! so its first bytes decide. Some other formats are recognized too, but only to name them in an error.
 
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
@@ -7,7 +10,7 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::path::Path;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge;
 
-/// The default of xz(1), 6, is several times slower, for a few percent.
+/// The default of xz(1), 6, is several times slower, and saves only a few percent.
 const XZ_PRESET: u32 = 3;
 /// The most memory for the decompression of xz, in KiB. Its highest preset needs 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
@@ -15,16 +18,23 @@ const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
 const ZSTD_WINDOW_BITS_MAX: u32 = if usize::BITS < 64 { 30 } else { 31 };
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Other formats: the program, its suffix, and how its files begin.
-const OTHERS: [(&str, &str, &[u8]); 8] = [
-    ("bzip2", "bz2", b"BZh"),
-    ("lz4", "lz4", b"\x04\x22\x4d\x18"),
-    ("lzip", "lz", b"LZIP"),
-    ("lzop", "lzo", b"\x89LZO"),
-    ("lzma", "lzma", b"\x5d\0\0"),
-    ("compress", "z", b"\x1f\x9d"),
-    ("zip", "zip", b"PK\x03\x04"),
-    ("7z", "7z", b"7z\xbc\xaf"),
+/// A format that this program neither reads nor writes.
+struct OtherFormat {
+    program: &'static str,
+    suffix: &'static str,
+    /// The first bytes of its files.
+    magic: &'static [u8],
+}
+
+const OTHER_FORMATS: [OtherFormat; 8] = [
+    OtherFormat { program: "bzip2", suffix: "bz2", magic: b"BZh" },
+    OtherFormat { program: "lz4", suffix: "lz4", magic: b"\x04\x22\x4d\x18" },
+    OtherFormat { program: "lzip", suffix: "lz", magic: b"LZIP" },
+    OtherFormat { program: "lzop", suffix: "lzo", magic: b"\x89LZO" },
+    OtherFormat { program: "lzma", suffix: "lzma", magic: b"\x5d\0\0" },
+    OtherFormat { program: "compress", suffix: "z", magic: b"\x1f\x9d" },
+    OtherFormat { program: "zip", suffix: "zip", magic: b"PK\x03\x04" },
+    OtherFormat { program: "7z", suffix: "7z", magic: b"7z\xbc\xaf" },
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,14 +56,18 @@ pub enum Encoder<'a> {
 }
 
 impl Compression {
-    /// `Err`: the name promises a format that this program does not write, but this other one.
+    /// The compression that a file name asks for. If this program does not write that format, the error names a program
+    /// that does.
     pub fn of_name(path: &Path) -> Result<Compression, &'static str> {
         let suffix = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
         match suffix.as_str() {
             "gz" | "tgz" => Ok(Compression::Gzip),
             "zst" | "zstd" | "tzst" => Ok(Compression::Zstd),
             "xz" | "txz" => Ok(Compression::Xz),
-            _ => OTHERS.iter().find(|other| other.1 == suffix).map_or(Ok(Compression::None), |other| Err(other.0)),
+            _ => match OTHER_FORMATS.iter().find(|format| format.suffix == suffix) {
+                Some(format) => Err(format.program),
+                None => Ok(Compression::None),
+            },
         }
     }
 
@@ -104,22 +118,30 @@ impl Write for Encoder<'_> {
 
 /// The content of a file that may be compressed.
 pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
-    let mut first = Vec::new();
-    input.by_ref().take(6).read_to_end(&mut first)?;
-    let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(first.clone()).chain(input));
-    Ok(match first[..] {
+    const MAGIC_BYTES_MAX: u64 = 6;
+    let mut magic = Vec::new();
+    input.by_ref().take(MAGIC_BYTES_MAX).read_to_end(&mut magic)?;
+    // Put these bytes back in front of the input.
+    let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(magic.clone()).chain(input));
+
+    Ok(match magic[..] {
         [0x1f, 0x8b, 8, ..] => buffered(Frames::new(input, |input| Ok(GzDecoder::new(input)), GzDecoder::into_inner)?),
-        // pzstd begins with a frame that decoders skip.
+        // The second pattern is a frame that decoders skip. The files of pzstd begin with such a frame.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            let open = |input| {
-                let mut decoder = zstd::Decoder::with_buffer(input)?.single_frame();
-                decoder.window_log_max(ZSTD_WINDOW_BITS_MAX).map(|()| decoder)
-            };
-            buffered(Frames::new(input, open, zstd::Decoder::finish)?)
+            buffered(Frames::new(input, open_zstd_frame, zstd::Decoder::finish)?)
         }
-        [0xfd, b'7', b'z', b'X', b'Z', 0] => buffered(XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB_MAX)),
+        [0xfd, b'7', b'z', b'X', b'Z', 0] => {
+            let allows_several_streams = true;
+            buffered(XzReader::new_mem_limit(input, allows_several_streams, XZ_MEMORY_KIB_MAX))
+        }
         _ => Box::new(input),
     })
+}
+
+fn open_zstd_frame<R: BufRead>(input: R) -> io::Result<zstd::Decoder<'static, R>> {
+    let mut decoder = zstd::Decoder::with_buffer(input)?.single_frame();
+    decoder.window_log_max(ZSTD_WINDOW_BITS_MAX)?;
+    Ok(decoder)
 }
 
 /// Whether a decoder has failed for lack of memory, or at its limit of memory.
@@ -134,7 +156,9 @@ pub fn needs_too_much_memory(error: &io::Error) -> bool {
 struct Frames<R, D> {
     /// `None`: the input has ended.
     decoder: Option<D>,
+    /// Creates the decoder for the next stream of the input.
     open: fn(R) -> io::Result<D>,
+    /// Returns the rest of the input, after a stream has ended.
     close: fn(D) -> R,
 }
 
@@ -151,6 +175,8 @@ impl<R: BufRead, D: Read> Read for Frames<R, D> {
             if length > 0 || bytes.is_empty() {
                 return Ok(length);
             }
+
+            // This stream has ended. Skip the zeros after it, and open the next stream if there is one.
             let Some(mut input) = self.decoder.take().map(self.close) else { break };
             while input.fill_buf()?.first() == Some(&0) {
                 input.consume(1);
@@ -167,7 +193,7 @@ fn buffered(decoder: impl Read + Send + 'static) -> Box<dyn Read + Send> {
     Box::new(BufReader::with_capacity(BUFFER_BYTES, decoder))
 }
 
-/// The program whose files begin so, if this program does not read them.
+/// The program that has written a file with these first bytes, if its format is one that this program does not read.
 pub fn other_program(first: &[u8]) -> Option<&'static str> {
-    OTHERS.iter().find(|other| first.starts_with(other.2)).map(|other| other.0)
+    OTHER_FORMATS.iter().find(|format| first.starts_with(format.magic)).map(|format| format.program)
 }

@@ -1,4 +1,7 @@
-//! The block that begins each member.
+//! The header: the block of 512 bytes that begins each member of a tar archive.
+//!
+//! Its fields have fixed places. A text ends with a NUL unless it fills its field, and a number is written in octal
+//! digits: the mode 644 is `0000644\0`. One byte, the type flag, says what follows the header.
 
 use std::ops::Range;
 
@@ -21,6 +24,37 @@ pub const MINOR: Field = 337..345;
 const PREFIX: Field = 345..500;
 const USTAR: &[u8] = b"ustar\x0000";
 
+/// The values of the type flag.
+pub mod flag {
+    pub const FILE: u8 = b'0';
+    /// A file in the format of v7.
+    pub const OLD_FILE: u8 = 0;
+    pub const HARD_LINK: u8 = b'1';
+    pub const SYMLINK: u8 = b'2';
+    pub const CHAR_DEVICE: u8 = b'3';
+    pub const BLOCK_DEVICE: u8 = b'4';
+    pub const DIRECTORY: u8 = b'5';
+    pub const FIFO: u8 = b'6';
+    pub const CONTIGUOUS_FILE: u8 = b'7';
+    /// Records that describe the next member.
+    pub const EXTENDED: u8 = b'x';
+    pub const SOLARIS_EXTENDED: u8 = b'X';
+    /// Records that describe the archive, or all later members.
+    pub const GLOBAL: u8 = b'g';
+    /// The name of the next member.
+    pub const GNU_LONG_NAME: u8 = b'L';
+    /// The target of the next member, which is a link.
+    pub const GNU_LONG_LINK: u8 = b'K';
+    /// A directory whose data lists its names.
+    pub const GNU_DUMPDIR: u8 = b'D';
+    /// A file with holes, whose map begins in the header.
+    pub const GNU_SPARSE: u8 = b'S';
+    /// The rest of a file that began in another volume.
+    pub const GNU_CONTINUATION: u8 = b'M';
+    /// The label of the archive.
+    pub const GNU_LABEL: u8 = b'V';
+}
+
 pub struct Header(pub [u8; BLOCK_BYTES]);
 
 impl Header {
@@ -35,15 +69,16 @@ impl Header {
         header
     }
 
-    /// As much of the text as fits.
+    /// Store as much of the text as fits.
     pub fn set_text(&mut self, field: Field, text: &[u8]) {
         let length = text.len().min(field.len());
         self.0[field][..length].copy_from_slice(&text[..length]);
     }
 
-    /// `false`: the number does not fit, and the field is unchanged.
+    /// Store a number. Returns `false` if the number does not fit; the field is then unchanged.
     pub fn set_number(&mut self, field: Field, number: u64) -> bool {
-        let digits = format!("{number:00$o}\0", field.len() - 1);
+        let width = field.len() - 1;
+        let digits = format!("{number:0width$o}\0");
         let fits = digits.len() == field.len();
         if fits {
             self.set_text(field, digits.as_bytes());
@@ -57,15 +92,17 @@ impl Header {
         self.0
     }
 
-    /// Old programs added signed bytes.
+    /// Whether the checksum is right. Old programs added the bytes as signed numbers, so both sums are accepted.
     pub fn is_intact(&self) -> bool {
-        let sums = [self.sum(i64::from), self.sum(|byte| (byte as i8).into())];
-        self.number(CHECKSUM).is_some_and(|sum| sums.contains(&sum))
+        let unsigned_sum = self.sum(i64::from);
+        let signed_sum = self.sum(|byte| (byte as i8).into());
+        self.number(CHECKSUM).is_some_and(|stored| stored == unsigned_sum || stored == signed_sum)
     }
 
-    /// The field of the checksum counts as spaces.
-    fn sum(&self, value: fn(u8) -> i64) -> i64 {
-        self.0.iter().enumerate().map(|(at, byte)| if CHECKSUM.contains(&at) { 32 } else { value(*byte) }).sum()
+    /// The sum of the values of all bytes. The field of the checksum counts as spaces.
+    fn sum(&self, value_of: fn(u8) -> i64) -> i64 {
+        let bytes = self.0.iter().enumerate().map(|(at, byte)| if CHECKSUM.contains(&at) { b' ' } else { *byte });
+        bytes.map(value_of).sum()
     }
 
     pub fn flag(&self) -> u8 {
@@ -76,30 +113,49 @@ impl Header {
         before_nul(&self.0[field])
     }
 
-    /// With the directory that ustar keeps in a field of its own. GNU tar uses that place for other things.
+    /// The path of the member. ustar may keep its directory in a separate field, whose place GNU tar uses for other
+    /// things.
     pub fn name(&self) -> Vec<u8> {
-        match self.text(PREFIX) {
-            prefix if self.text(MAGIC) == b"ustar" && !prefix.is_empty() => [prefix, b"/", self.text(NAME)].concat(),
-            _ => self.text(NAME).to_vec(),
+        let prefix = self.text(PREFIX);
+        if self.text(MAGIC) == b"ustar" && !prefix.is_empty() {
+            [prefix, b"/", self.text(NAME)].concat()
+        } else {
+            self.text(NAME).to_vec()
         }
     }
 
-    /// Octal digits; or, as GNU tar writes what does not fit, a first bit that is set, and then a binary number with a
-    /// sign.
+    /// The number in a field; `None` if it is invalid. GNU tar writes a number that does not fit into octal digits in
+    /// binary, and marks that with the first bit.
     pub fn number(&self, field: Field) -> Option<i64> {
         let bytes = &self.0[field];
-        if bytes[0] & 0x80 != 0 {
-            let first = i128::from((bytes[0] << 1) as i8 >> 1);
-            return bytes[1..].iter().fold(first, |number, byte| (number << 8) | i128::from(*byte)).try_into().ok();
-        }
-        let digit =
-            |number: i64, digit: &u8| matches!(digit, b'0'..=b'7').then(|| number * 8 + i64::from(digit - b'0'));
-        before_nul(bytes).trim_ascii().iter().try_fold(0, digit)
+        let is_binary = bytes[0] & 0x80 != 0;
+        if is_binary { parse_binary(bytes) } else { parse_octal(bytes) }
     }
 
     pub fn unsigned(&self, field: Field) -> Option<u64> {
         self.number(field)?.try_into().ok()
     }
+}
+
+/// A big-endian number with a sign, which begins at the second bit.
+fn parse_binary(bytes: &[u8]) -> Option<i64> {
+    // The two shifts replace the first bit with the sign.
+    let mut number = i128::from((bytes[0] << 1) as i8 >> 1);
+    for byte in &bytes[1..] {
+        number = (number << 8) | i128::from(*byte);
+    }
+    number.try_into().ok()
+}
+
+fn parse_octal(bytes: &[u8]) -> Option<i64> {
+    let mut number = 0;
+    for digit in before_nul(bytes).trim_ascii() {
+        if !matches!(digit, b'0'..=b'7') {
+            return None;
+        }
+        number = number * 8 + i64::from(digit - b'0');
+    }
+    Some(number)
 }
 
 pub fn before_nul(bytes: &[u8]) -> &[u8] {

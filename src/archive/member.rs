@@ -1,7 +1,14 @@
-//! The meaning of the headers of one member.
+//! Interprets the headers of one member of an archive.
+//!
+//! The fields of a tar header are small, so programs put further headers in front of it. For example, a path of 300
+//! bytes is in the record `path` of a pax extended header, or in a long name of GNU tar, and the header itself has only
+//! a part of that path. [`Headers`] holds all of them. A record overrides a long name, and both override the field.
+//!
+//! An archive may come from anywhere. So no path may lead out of the target, and the data of a file must lie within its
+//! size.
 
 use super::acl::AclParser;
-use super::header::{self, Field, Header};
+use super::header::{self, Field, Header, flag};
 use super::record::{self, PaxRecord, number, parse_time};
 use super::types::{Content, DAMAGED, ListedName, Member, MemberKind, PIECES, Result, Segment, XATTR};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
@@ -16,126 +23,166 @@ const PATH_BYTES_MAX: usize = 1 << 20;
 /// A header, and what the headers before it add.
 pub struct Headers<'a> {
     pub header: &'a Header,
-    /// The last one with a key counts.
+    /// The records of the global and the extended headers. Of several with the same key, the last one counts.
     pub records: Vec<PaxRecord<'a>>,
+    /// GNU tar's long name of the member.
     pub long_name: Option<Vec<u8>>,
+    /// GNU tar's long target of a link.
     pub long_link: Option<Vec<u8>>,
 }
 
-/// Where the map of a file with holes is.
+/// Where the archive has the map of a file with holes. The map is a list of numbers: the offset and the length of each
+/// stored part of the file.
 pub enum SparseMap {
     /// There are no holes.
     None,
     /// The old format of GNU tar: in the header, and in further blocks.
     InHeader,
-    /// Its formats 0.0 and 0.1.
+    /// GNU's sparse formats 0.0 and 0.1: in the records.
     InRecords(Vec<u64>),
-    /// Its format 1.0.
+    /// GNU's sparse format 1.0: in the blocks before the data of the file.
     BeforeData,
 }
 
 impl Headers<'_> {
+    /// The value of the record with this key. An empty value counts as none.
     pub fn value(&self, key: &str) -> Option<&[u8]> {
         let found = self.records.iter().rfind(|record| record.key == key.as_bytes());
         found.map(|record| record.value).filter(|value| !value.is_empty())
     }
 
+    /// The number in the record with this key, or else in this field of the header.
     fn integer<T: TryFrom<u64>>(&self, key: &str, field: Field) -> Result<T> {
-        let found = self.value(key).map_or_else(|| self.header.unsigned(field), number);
+        let found = match self.value(key) {
+            Some(digits) => number(digits),
+            None => self.header.unsigned(field),
+        };
         found.and_then(|found| found.try_into().ok()).ok_or_else(|| format!("{DAMAGED}: its {key} is invalid"))
     }
 
-    /// As it stands in the archive.
+    /// The path of the member as the archive has it, without any check.
     pub fn name(&self) -> Vec<u8> {
-        let extended =
-            self.value("GNU.sparse.name").or(self.value("path")).map(|path| header::before_nul(path).to_vec());
-        extended.or_else(|| self.long_name.clone()).unwrap_or_else(|| self.header.name())
+        if let Some(path) = self.value("GNU.sparse.name").or(self.value("path")) {
+            return header::before_nul(path).to_vec();
+        }
+        self.long_name.clone().unwrap_or_else(|| self.header.name())
     }
 
-    /// How many bytes follow the header. Old programs note a size for links and directories too.
-    pub fn stored(&self) -> Result<u64> {
+    /// The target of a hard or symbolic link.
+    fn link_target(&self) -> &[u8] {
+        let extended = self.value("linkpath").or(self.long_link.as_deref());
+        extended.unwrap_or(self.header.text(header::LINK))
+    }
+
+    /// v7 marks a directory only by a slash at the end of its name.
+    fn is_old_directory(&self) -> bool {
+        matches!(self.header.flag(), flag::OLD_FILE | flag::FILE) && self.name().ends_with(b"/")
+    }
+
+    /// How many bytes follow the header. Old programs write a size for links and directories too, but no data.
+    pub fn stored_bytes(&self) -> Result<u64> {
         match self.header.flag() {
-            b'1' if self.value("size").is_none() => Ok(0),
-            b'2'..=b'6' => Ok(0),
-            0 | b'0' if self.name().ends_with(b"/") => Ok(0),
+            flag::HARD_LINK if self.value("size").is_none() => Ok(0),
+            flag::SYMLINK | flag::CHAR_DEVICE | flag::BLOCK_DEVICE | flag::DIRECTORY | flag::FIFO => Ok(0),
+            _ if self.is_old_directory() => Ok(0),
             _ => self.integer::<i64>("size", header::SIZE).map(i64::unsigned_abs),
         }
     }
 
-    pub fn map(&self) -> Result<SparseMap> {
-        let is_piece = |record: &&PaxRecord| matches!(record.key, b"GNU.sparse.offset" | b"GNU.sparse.numbytes");
-        Ok(match (self.value("GNU.sparse.major"), self.value("GNU.sparse.map")) {
-            _ if self.header.flag() == b'S' => SparseMap::InHeader,
-            (Some(b"1"), _) => SparseMap::BeforeData,
-            (_, Some(list)) => SparseMap::InRecords(numbers(list)?),
-            _ if self.value("GNU.sparse.size").is_none() => SparseMap::None,
-            _ => {
-                let pieces = self.records.iter().filter(is_piece).map(|record| number(record.value));
-                SparseMap::InRecords(pieces.collect::<Option<_>>().ok_or(DAMAGED)?)
-            }
-        })
+    pub fn sparse_map(&self) -> Result<SparseMap> {
+        if self.header.flag() == flag::GNU_SPARSE {
+            return Ok(SparseMap::InHeader);
+        }
+        if self.value("GNU.sparse.major") == Some(b"1") {
+            return Ok(SparseMap::BeforeData);
+        }
+        // Format 0.1 has all numbers in one record.
+        if let Some(list) = self.value("GNU.sparse.map") {
+            return Ok(SparseMap::InRecords(numbers(list)?));
+        }
+        if self.value("GNU.sparse.size").is_none() {
+            return Ok(SparseMap::None);
+        }
+
+        // Format 0.0 has a record for each number.
+        let is_of_map = |record: &&PaxRecord| matches!(record.key, b"GNU.sparse.offset" | b"GNU.sparse.numbytes");
+        let map = self.records.iter().filter(is_of_map).map(|record| number(record.value));
+        Ok(SparseMap::InRecords(map.collect::<Option<_>>().ok_or(DAMAGED)?))
     }
 
-    /// The content of a file, and the parts of it that follow. `map`: their offsets and lengths; `stored`: their bytes.
-    pub fn content(&self, map: Option<Vec<u64>>, stored: u64) -> Result<(Content, Vec<Segment>)> {
-        const OLD_REAL_SIZE: Field = 483..495;
-        let size = match self.value("GNU.sparse.realsize") {
-            _ if map.is_none() => stored,
-            Some(size) => number(size).ok_or(DAMAGED)?,
-            None => self.integer("GNU.sparse.size", OLD_REAL_SIZE)?,
-        };
+    /// The content of a file, and the parts of the file that follow in the archive. `map` is the [map](SparseMap) of a
+    /// file with holes. The parts together must have `stored_bytes`.
+    pub fn content(&self, map: Option<Vec<u64>>, stored_bytes: u64) -> Result<(Content, Vec<Segment>)> {
+        let size = if map.is_some() { self.size_with_holes()? } else { stored_bytes };
         if size > FILE_BYTES_MAX {
             return Err(format!("it has {size} bytes, and a file can have {FILE_BYTES_MAX}"));
         }
+
         let mut content = Content { size, segments: map.map(|map| segments(&map, size)).transpose()? };
         let parts = content.data();
-        if parts.iter().map(|part| part.length).sum::<u64>() != stored {
+        if parts.iter().map(|part| part.length).sum::<u64>() != stored_bytes {
             return Err(DAMAGED.into());
         }
+
+        // A backup stores whole blocks. If these include parts of holes, a comment says exactly where the data is.
         if let Some(exact) = self.value("comment").and_then(|comment| comment.strip_prefix(PIECES.as_bytes())) {
             content.segments = Some(segments(&numbers(exact)?, size)?);
         }
         Ok((content, parts))
     }
 
-    /// The kind of a member without data. `None`: it is a file.
-    pub fn kind(&self, is_increment: bool) -> Result<Option<MemberKind>> {
-        let link = || {
-            let extended = self.value("linkpath").or(self.long_link.as_deref());
-            extended.unwrap_or(self.header.text(header::LINK))
-        };
-        Ok(Some(match self.header.flag() {
-            // So v7 marks a directory.
-            0 | b'0' if self.name().ends_with(b"/") => MemberKind::Directory { names: None },
-            0 | b'0' | b'7' | b'S' => return Ok(None),
-            b'1' => {
-                MemberKind::Link { to: path(link()).map_err(|why| format!("it is a link to a name of which {why}"))? }
+    fn size_with_holes(&self) -> Result<u64> {
+        const OLD_REAL_SIZE: Field = 483..495;
+        match self.value("GNU.sparse.realsize") {
+            Some(size) => Ok(number(size).ok_or(DAMAGED)?),
+            None => self.integer("GNU.sparse.size", OLD_REAL_SIZE),
+        }
+    }
+
+    /// The kind of the member. `None`: it is a regular file, whose kind needs [`Headers::content`].
+    pub fn kind_unless_file(&self, is_increment: bool) -> Result<Option<MemberKind>> {
+        let kind = match self.header.flag() {
+            _ if self.is_old_directory() => MemberKind::Directory { names: None },
+            flag::OLD_FILE | flag::FILE | flag::CONTIGUOUS_FILE | flag::GNU_SPARSE => return Ok(None),
+            flag::HARD_LINK => {
+                let to = checked_path(self.link_target());
+                MemberKind::Link { to: to.map_err(|why| format!("it is a link to a name of which {why}"))? }
             }
-            b'2' if (1..=SYMLINK_BYTES_MAX).contains(&link().len()) => MemberKind::Symlink { target: link().to_vec() },
-            b'2' => return Err(format!("the target of a symbolic link has 1 to {SYMLINK_BYTES_MAX} bytes")),
-            b'3' => MemberKind::CharDevice { rdev: self.device()? },
-            b'4' => MemberKind::BlockDevice { rdev: self.device()? },
-            b'5' | b'D' => {
-                let names = self.value("GNU.dumpdir").filter(|_| is_increment);
-                MemberKind::Directory { names: names.map(decode_names).transpose()? }
+            flag::SYMLINK => {
+                let target = self.link_target();
+                if !(1..=SYMLINK_BYTES_MAX).contains(&target.len()) {
+                    return Err(format!("the target of a symbolic link has 1 to {SYMLINK_BYTES_MAX} bytes"));
+                }
+                MemberKind::Symlink { target: target.to_vec() }
             }
-            b'6' => MemberKind::Fifo,
-            b'M' => return Err("it continues another volume; extract all volumes with tar".into()),
+            flag::CHAR_DEVICE => MemberKind::CharDevice { rdev: self.device()? },
+            flag::BLOCK_DEVICE => MemberKind::BlockDevice { rdev: self.device()? },
+            flag::DIRECTORY | flag::GNU_DUMPDIR => {
+                let listing = if is_increment { self.value("GNU.dumpdir") } else { None };
+                MemberKind::Directory { names: listing.map(decode_names).transpose()? }
+            }
+            flag::FIFO => MemberKind::Fifo,
+            flag::GNU_CONTINUATION => return Err("it continues another volume; extract all volumes with tar".into()),
             other => return Err(format!("its type '{}' is unknown", other.escape_ascii())),
-        }))
+        };
+        Ok(Some(kind))
     }
 
     fn device(&self) -> Result<u32> {
-        let (major, minor) =
-            (self.integer("SCHILY.devmajor", header::MAJOR)?, self.integer("SCHILY.devminor", header::MINOR)?);
+        let major = self.integer("SCHILY.devmajor", header::MAJOR)?;
+        let minor = self.integer("SCHILY.devminor", header::MINOR)?;
         libc::makedev(major, minor).try_into().map_err(|_| format!("Linux has no device {major}:{minor}"))
     }
 
+    /// The member that these headers describe, given its kind.
     pub fn member(&self, kind: MemberKind, acl_parser: &mut AclParser) -> Result<Member> {
-        let seconds = || Some(Timestamp { seconds: self.header.number(header::MTIME)?, nanos: 0 });
-        let mtime = self.value("mtime").map_or_else(seconds, parse_time).ok_or("its time is invalid")?;
+        let mtime = match self.value("mtime") {
+            Some(text) => parse_time(text),
+            None => self.header.number(header::MTIME).map(|seconds| Timestamp { seconds, nanos: 0 }),
+        };
+        let mtime = mtime.ok_or("its time is invalid")?;
         Ok(Member {
-            path: path(&self.name())?,
+            path: checked_path(&self.name())?,
             kind,
             mode: self.header.unsigned(header::MODE).ok_or(DAMAGED)? as u32 & 0o7777,
             uid: self.integer("uid", header::UID)?,
@@ -146,23 +193,33 @@ impl Headers<'_> {
         })
     }
 
+    /// The extended attributes. An archive may have an attribute in several forms, of which the first one here counts.
     fn xattrs(&self, acl_parser: &mut AclParser) -> Result<Vec<(Bytes, Bytes)>> {
-        let xattr = |record: &PaxRecord| {
-            let name = record::unescaped(record.key.strip_prefix(XATTR.as_bytes())?);
-            Some((Bytes::from(name), Bytes::copy_from_slice(record.value)))
-        };
-        let mut xattrs: Vec<_> = self.records.iter().filter_map(xattr).collect();
+        // The form of GNU tar has the value as it is.
+        let mut xattrs = Vec::new();
+        for record in &self.records {
+            if let Some(name) = xattr_name(record, XATTR) {
+                xattrs.push((name, Bytes::copy_from_slice(record.value)));
+            }
+        }
         let mut names: HashSet<_> = xattrs.iter().map(|(name, _)| name.clone()).collect();
-        for record in self.records.iter() {
-            let name = record.key.strip_prefix(b"LIBARCHIVE.xattr.").map(record::unescaped).map(Bytes::from);
-            if let Some(name) = name.filter(|name| names.insert(name.clone())) {
+
+        // The form of bsdtar has the value in base64, with or without padding.
+        for record in &self.records {
+            let Some(name) = xattr_name(record, "LIBARCHIVE.xattr.") else { continue };
+            let is_new = names.insert(name.clone());
+            if is_new {
                 let digits = record.value.split(|byte| *byte == b'=').next().unwrap_or_default();
                 let value = BASE64_STANDARD_NO_PAD.decode(digits).or(Err(DAMAGED))?;
                 xattrs.push((name, value.into()));
             }
         }
+
+        // Access lists also have a form as text.
         for (key, kind) in [("SCHILY.acl.access", AclKind::Access), ("SCHILY.acl.default", AclKind::Default)] {
-            if let Some(text) = self.value(key).filter(|_| !names.contains(kind.name())) {
+            if let Some(text) = self.value(key)
+                && !names.contains(kind.name())
+            {
                 xattrs.push((kind.name().into(), acl_parser.parse(text)?.into()));
             }
         }
@@ -170,8 +227,14 @@ impl Headers<'_> {
     }
 }
 
-/// A path within the target. As with tar, one that begins with `/` is taken to begin there.
-fn path(name: &[u8]) -> Result<Vec<u8>> {
+/// The name of the attribute in this record, if its key begins with this prefix.
+fn xattr_name(record: &PaxRecord, prefix: &str) -> Option<Bytes> {
+    let escaped = record.key.strip_prefix(prefix.as_bytes())?;
+    Some(record::unescaped(escaped).into())
+}
+
+/// Convert a name in an archive to a path within the target. As with tar, a `/` at its beginning is ignored.
+fn checked_path(name: &[u8]) -> Result<Vec<u8>> {
     if name.len() > PATH_BYTES_MAX {
         return Err(format!("the path has more than {PATH_BYTES_MAX} bytes"));
     }
@@ -181,26 +244,36 @@ fn path(name: &[u8]) -> Result<Vec<u8>> {
             "the path contains '..', which could lead out of the target; pack the archive again without it".into()
         );
     }
-    names.iter().try_for_each(|name| Name::new(name).map(drop)).map_err(|why| format!("the path is invalid: {why}"))?;
+    for name in &names {
+        Name::new(name).map_err(|why| format!("the path is invalid: {why}"))?;
+    }
     Ok(names.join(&b'/'))
 }
 
+/// Parse numbers that are separated by commas.
 fn numbers(list: &[u8]) -> Result<Vec<u64>> {
     let numbers = list.split(|byte| *byte == b',').filter(|digits| !digits.is_empty()).map(number);
     Ok(numbers.collect::<Option<_>>().ok_or(DAMAGED)?)
 }
 
-/// From offsets and lengths in turn. They must be in order, and within the file.
+/// The segments of a map, which has offsets and lengths in turn. They must be in order, and within the file.
 fn segments(map: &[u64], size: u64) -> Result<Vec<Segment>> {
     let (pairs, []) = map.as_chunks() else { return Err(DAMAGED.into()) };
-    let (mut segments, mut end) = (Vec::new(), 0);
+    let mut segments = Vec::new();
+    let mut previous_end = 0;
     for &[offset, length] in pairs.iter().filter(|[_, length]| *length > 0) {
-        end = offset.checked_add(length).filter(|next| offset >= end && *next <= size).ok_or(DAMAGED)?;
+        let end = offset.checked_add(length).ok_or(DAMAGED)?;
+        if offset < previous_end || end > size {
+            return Err(DAMAGED.into());
+        }
         segments.push(Segment { offset, length });
+        previous_end = end;
     }
     Ok(segments)
 }
 
+/// Parse the names of a directory in an increment. Each name follows a letter, which is `D` for a directory, and ends
+/// with a NUL.
 fn decode_names(bytes: &[u8]) -> Result<Vec<ListedName>> {
     let names = bytes.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let listed = names.map(|name| match name.split_first() {

@@ -1,5 +1,10 @@
-//! Tar archives. A backup has the pax format of POSIX (`pax(1)`, "pax Interchange Format"); the reader also knows v7,
-//! ustar and GNU.
+//! Reads and writes tar archives.
+//!
+//! `keelfs backup` writes the pax format of POSIX (`pax(1)`, "pax Interchange Format"), so that any tar can extract a
+//! backup. `keelfs restore` also loads the archives of other programs, so the reader knows v7, ustar and GNU too.
+//!
+//! An archive is a sequence of *members*, one for each name. A backup adds a start, which says which backup it is, and
+//! an end, which proves that it is complete. An *increment* is a backup with only the changes since an earlier one.
 //!
 //! ```text
 //! backup = start, member*, two blocks of zeros, end
@@ -8,10 +13,11 @@
 //! end    = global header with the comment `keelfs end JSON`: End, with a checksum of everything before it
 //! ```
 //!
-//! Other programs ignore comments, and stop at the zeros. In format 1 the end came before them, and the pieces of a
-//! file with holes were not whole blocks. What POSIX does not define is stored as GNU tar does: attributes as
-//! `SCHILY.xattr.*`, access lists also as `SCHILY.acl.*`, holes in its sparse format 1.0, and the names of a directory
-//! in an increment as `GNU.dumpdir`.
+//! Other programs ignore comments, and stop at the zeros. In [format](FORMAT) 1, the end came before the zeros, and the
+//! stored parts of a file with holes were not whole blocks.
+//!
+//! What POSIX does not define is stored as GNU tar does: attributes as `SCHILY.xattr.*`, access lists also as
+//! `SCHILY.acl.*`, holes in its sparse format 1.0, and the names of a directory in an increment as `GNU.dumpdir`.
 //!
 //! | file | contents |
 //! |---|---|

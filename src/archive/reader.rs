@@ -1,9 +1,18 @@
-//! Reads an archive, and verifies that it is complete. Of a backup, it also verifies the checksum.
+//! Reads an archive as a stream of [items](Item), and verifies that the archive is complete.
+//!
+//! For example, an archive with a directory and a file of 2 MiB gives four items: the two members, and then the data of
+//! the file in two pieces of 1 MiB. The input may be a pipe, so the reader never seeks.
+//!
+//! Invariants:
+//!
+//! * The archive has proved intact only when [`Reader::next_item`] returns `None`, because the checksum of a backup is
+//!   at its end. Archives of other programs have no such checksum.
+//! * A damaged archive may claim any size. So all that is kept in memory has a limit.
 
 use super::acl::AclParser;
 use super::compression;
 use super::error::ReadError::{self, Truncated};
-use super::header::{self, BLOCK_BYTES, Header, before_nul};
+use super::header::{self, BLOCK_BYTES, Header, before_nul, flag};
 use super::member::{Headers, SparseMap};
 use super::record::{self, PaxRecord, number};
 use super::types::{DAMAGED, END, End, FORMAT, Member, MemberKind, START, Segment, Start};
@@ -33,61 +42,65 @@ const GLOBAL_KEYS: [&[u8]; 4] = [b"uid", b"gid", b"mtime", b"atime"];
 /// A message shows at most so much of a member's name, in bytes.
 const SHOWN_BYTES_MAX: usize = 500;
 
+/// The next thing in an archive.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Item {
-    /// With the content of a small file without holes. The data of other files follows.
+    /// A member, with its content if it is a small file without holes. The data of other files follows as `Data`.
     Member(Member, Option<Bytes>),
-    /// Of the last file: at most [`BODY_BYTES_MAX`].
+    /// At most [`BODY_BYTES_MAX`] bytes of the last member, which is a file.
     Data { offset: u64, bytes: Bytes },
 }
 
 pub struct Reader {
+    /// The archive, after decompression.
     input: Box<dyn Read + Send>,
-    /// `None`: another program has written the archive.
+    /// Which backup this is. `None`: another program has written the archive.
     pub start: Option<Start>,
     /// Refuse an increment of GNU tar, which lacks the files that have not changed.
     pub needs_all_files: bool,
-    /// A header that was read ahead.
+    /// The first header, if [`Reader::open`] has read it and found that it is not a global header.
     first: Option<Header>,
+    /// The checksum of the archive so far.
     hash: Box<Xxh3>,
-    members: u64,
-    bytes: u64,
+    members_read: u64,
+    bytes_read: u64,
+    /// The records with [`GLOBAL_KEYS`] from the global headers so far.
     globals: BTreeMap<Vec<u8>, Vec<u8>>,
     acl_parser: AclParser,
-    /// Of the current file: what was not read yet of its parts in the archive, and of its data, which these contain.
-    parts: VecDeque<Segment>,
-    data: VecDeque<Segment>,
+    /// The ranges of the current file that the archive stores, as far as they were not read yet.
+    unread_parts: VecDeque<Segment>,
+    /// The ranges within `unread_parts` that are data. The other bytes there are zeros that stand for holes.
+    unread_data: VecDeque<Segment>,
 }
 
 impl Reader {
+    /// Begin to read an archive, which may be compressed.
     pub fn open(input: Box<dyn Read + Send>) -> Result<Reader, String> {
         Reader::read_start(input).map_err(|why| why.to_string())
     }
 
     fn read_start(input: Box<dyn Read + Send>) -> Result<Reader> {
-        let input = compression::decoded(input)?;
-        let (hash, globals, acl_parser, parts, data) = Default::default();
         let mut reader = Reader {
-            input,
+            input: compression::decoded(input)?,
             start: None,
             needs_all_files: false,
             first: None,
-            hash,
-            members: 0,
-            bytes: 0,
-            globals,
-            acl_parser,
-            parts,
-            data,
+            hash: Box::default(),
+            members_read: 0,
+            bytes_read: 0,
+            globals: BTreeMap::new(),
+            acl_parser: AclParser::default(),
+            unread_parts: VecDeque::new(),
+            unread_data: VecDeque::new(),
         };
-        let first = reader.read(BLOCK_BYTES as u64)?;
-        let header = first.as_slice().try_into().map(Header).ok().filter(Header::is_intact);
-        let header = header.ok_or_else(|| not_an_archive(&first))?;
-        if header.flag() != b'g' {
+        let first = reader.read_at_most(BLOCK_BYTES as u64)?;
+        let header = intact_header(&first).ok_or_else(|| not_an_archive(&first))?;
+        if header.flag() != flag::GLOBAL {
             return Ok(Reader { first: Some(header), ..reader });
         }
+
         reader.hash.update(&header.0);
-        let records = reader.extended(&header)?;
+        let records = reader.read_extension(&header)?;
         reader.keep_globals(&records)?;
         reader.start = comment(&records, START)?;
         match reader.start {
@@ -98,86 +111,132 @@ impl Reader {
         }
     }
 
-    /// `None`: the archive has ended, and was intact.
+    /// The next item. `None`: the archive has ended, and was intact.
     pub fn next_item(&mut self) -> Result<Option<Item>, String> {
-        self.item().map_err(|why| if self.start.is_some() { why.to_string() } else { format!("{why}; {REPACK}") })
+        self.read_item().map_err(|why| if self.is_backup() { why.to_string() } else { format!("{why}; {REPACK}") })
     }
 
-    fn item(&mut self) -> Result<Option<Item>> {
-        if let Some(data) = self.data()? {
+    fn read_item(&mut self) -> Result<Option<Item>> {
+        if let Some(data) = self.read_data()? {
             return Ok(Some(data));
         }
-        let (mut records, mut long_name, mut long_link) = (Vec::new(), None, None);
+
+        // Collect the headers that describe the next member, until its own header comes.
+        let mut records = Vec::new();
+        let mut long_name = None;
+        let mut long_link = None;
         loop {
-            let header = self.first.take().map_or_else(|| self.header(), Ok)?;
-            if header.0 == [0; BLOCK_BYTES] || (header.flag() == b'g' && self.start.is_some()) {
-                let is_between = records.is_empty() && long_name.is_none() && long_link.is_none();
-                return if is_between { self.end(header).map(|()| None) } else { Err(DAMAGED.into()) };
+            let header = self.read_header()?;
+            if self.ends_members(&header) {
+                let is_within_member = !records.is_empty() || long_name.is_some() || long_link.is_some();
+                if is_within_member {
+                    return Err(DAMAGED.into());
+                }
+                self.read_end(header)?;
+                return Ok(None);
             }
             if !header.is_intact() {
-                return Err(format!("{DAMAGED}: there is no header at byte {}", self.bytes - BLOCK_BYTES as u64).into());
+                let position = self.bytes_read - BLOCK_BYTES as u64;
+                return Err(format!("{DAMAGED}: there is no header at byte {position}").into());
             }
+
             self.hash.update(&header.0);
             match header.flag() {
-                b'x' | b'X' => records = self.extended(&header)?,
-                b'L' => long_name = Some(before_nul(&self.extended(&header)?).to_vec()),
-                b'K' => long_link = Some(before_nul(&self.extended(&header)?).to_vec()),
-                b'g' => self.extended(&header).and_then(|records| self.keep_globals(&records))?,
-                // The label of the archive.
-                b'V' => drop(self.extended(&header)?),
+                flag::EXTENDED | flag::SOLARIS_EXTENDED => records = self.read_extension(&header)?,
+                flag::GNU_LONG_NAME => long_name = Some(before_nul(&self.read_extension(&header)?).to_vec()),
+                flag::GNU_LONG_LINK => long_link = Some(before_nul(&self.read_extension(&header)?).to_vec()),
+                flag::GLOBAL => self.read_globals(&header)?,
+                flag::GNU_LABEL => {
+                    self.read_extension(&header)?;
+                }
                 _ => {
                     let globals = self.globals.clone();
-                    let globals = globals.iter().map(|(key, value)| PaxRecord { key, value });
-                    let records = globals.chain(record::decode(&records).ok_or(DAMAGED)?).collect();
+                    let global_records = globals.iter().map(|(key, value)| PaxRecord { key, value });
+                    let own_records = record::decode(&records).ok_or(DAMAGED)?;
+                    let records = global_records.chain(own_records).collect();
                     let headers = Headers { header: &header, records, long_name, long_link };
-                    return self.member(&headers).map(Some).map_err(|why| of_member(&headers.name(), why));
+                    return self.read_member(&headers).map(Some).map_err(|why| name_member(&headers.name(), why));
                 }
             }
         }
     }
 
+    /// Whether no member follows this block: it is all zeros, or the end of a backup.
+    fn ends_members(&self, header: &Header) -> bool {
+        header.0 == [0; BLOCK_BYTES] || (header.flag() == flag::GLOBAL && self.is_backup())
+    }
+
+    fn read_globals(&mut self, header: &Header) -> Result<()> {
+        let records = self.read_extension(header)?;
+        self.keep_globals(&records)
+    }
+
+    /// Remember those records of a global header that apply to the later members.
     fn keep_globals(&mut self, records: &[u8]) -> Result<()> {
         // A backup whose start is damaged must not pass for the archive of another program, which has no checksum.
         if comment::<End>(records, END)?.is_some() {
             return Err(DAMAGED.into());
         }
-        let records = record::decode(records).ok_or(DAMAGED)?.into_iter();
-        let kept = records.filter(|record| GLOBAL_KEYS.contains(&record.key) && record.value.len() < BLOCK_BYTES);
-        self.globals.extend(kept.map(|record| (record.key.to_vec(), record.value.to_vec())));
+        for PaxRecord { key, value } in record::decode(records).ok_or(DAMAGED)? {
+            if GLOBAL_KEYS.contains(&key) && value.len() < BLOCK_BYTES {
+                self.globals.insert(key.to_vec(), value.to_vec());
+            }
+        }
         Ok(())
     }
 
-    fn member(&mut self, headers: &Headers) -> Result<Item> {
-        self.members += 1;
-        let mut stored = headers.stored()?;
-        if let Some(kind) = headers.kind(self.is_increment())? {
-            if self.needs_all_files && self.start.is_none() {
-                let in_data = if headers.header.flag() == b'D' { stored.min(RECORDS_BYTES_MAX) } else { 0 };
-                let listing = self.take(in_data)?;
-                stored -= in_data;
-                let mut names = headers.value("GNU.dumpdir").unwrap_or(&listing).split(|byte| *byte == 0);
-                if names.any(|name| name.starts_with(b"N")) {
-                    return Err("it lists files that the archive lacks, and these would be deleted; \
-                                extract GNU tar's incremental backups with tar"
-                        .into());
-                }
-            }
-            self.skip(stored)?;
-            return Ok(Item::Member(headers.member(kind, &mut self.acl_parser)?, None));
-        }
-        let map = match headers.map()? {
-            SparseMap::None => None,
-            SparseMap::InHeader => Some(self.map_in_header(headers.header)?),
-            SparseMap::InRecords(map) => Some(map),
-            SparseMap::BeforeData => Some(self.map_before_data(&mut stored)?),
+    fn read_member(&mut self, headers: &Headers) -> Result<Item> {
+        self.members_read += 1;
+        let mut stored_bytes = headers.stored_bytes()?;
+        let Some(kind) = headers.kind_unless_file(self.is_increment())? else {
+            return self.read_file(headers, stored_bytes);
         };
-        let (content, parts) = headers.content(map, stored)?;
-        let member = headers.member(MemberKind::File(content.clone()), &mut self.acl_parser)?;
-        if content.segments.is_none() && stored <= BODY_BYTES_MAX as u64 {
-            return Ok(Item::Member(member, Some(self.take(stored)?.into())));
+        if self.needs_all_files && !self.is_backup() {
+            self.refuse_gnu_increment(headers, &mut stored_bytes)?;
         }
-        (self.parts, self.data) = (parts.into(), content.data().into());
+        self.skip(stored_bytes)?;
+        Ok(Item::Member(headers.member(kind, &mut self.acl_parser)?, None))
+    }
+
+    /// Fail if a directory lists a file with the letter `N`, which means that the archive lacks the file. The list is
+    /// in a record, or in the data of the member. The bytes that are read are subtracted from `stored_bytes`.
+    fn refuse_gnu_increment(&mut self, headers: &Headers, stored_bytes: &mut u64) -> Result<()> {
+        let is_in_data = headers.header.flag() == flag::GNU_DUMPDIR;
+        let length = if is_in_data { RECORDS_BYTES_MAX.min(*stored_bytes) } else { 0 };
+        let data = self.read_exactly(length)?;
+        *stored_bytes -= length;
+
+        let listing = headers.value("GNU.dumpdir").unwrap_or(&data);
+        if listing.split(|byte| *byte == 0).any(|name| name.starts_with(b"N")) {
+            return Err("it lists files that the archive lacks, and these would be deleted; \
+                        extract GNU tar's incremental backups with tar"
+                .into());
+        }
+        Ok(())
+    }
+
+    /// Read a regular file if it is small and has no holes. Of another one, read only the map.
+    fn read_file(&mut self, headers: &Headers, mut stored_bytes: u64) -> Result<Item> {
+        let map = match headers.sparse_map()? {
+            SparseMap::None => None,
+            SparseMap::InHeader => Some(self.read_map_in_header(headers.header)?),
+            SparseMap::InRecords(map) => Some(map),
+            SparseMap::BeforeData => Some(self.read_map_before_data(&mut stored_bytes)?),
+        };
+        let (content, parts) = headers.content(map, stored_bytes)?;
+        let member = headers.member(MemberKind::File(content.clone()), &mut self.acl_parser)?;
+        if content.segments.is_none() && stored_bytes <= BODY_BYTES_MAX as u64 {
+            return Ok(Item::Member(member, Some(self.read_exactly(stored_bytes)?.into())));
+        }
+
+        self.unread_parts = parts.into();
+        self.unread_data = content.data().into();
         Ok(Item::Member(member, None))
+    }
+
+    /// Whether `keelfs backup` has written the archive.
+    fn is_backup(&self) -> bool {
+        self.start.is_some()
     }
 
     fn is_increment(&self) -> bool {
@@ -187,62 +246,80 @@ impl Reader {
     // --- data
 
     /// The next data of the current file. `None`: all of it was read, to the end of its last block.
-    fn data(&mut self) -> Result<Option<Item>> {
-        while let Some(part) = self.parts.pop_front() {
-            // The rest of a part is zeros that stand for a hole.
-            let data = self.data.front().copied().filter(|data| data.offset < part.end());
-            let length = match data {
+    fn read_data(&mut self) -> Result<Option<Item>> {
+        while let Some(part) = self.unread_parts.pop_front() {
+            // A part consists of data and of zeros that stand for holes. Read up to where the one gives way to the
+            // other.
+            let data_in_part = self.unread_data.front().copied().filter(|data| data.offset < part.end());
+            let length = match data_in_part {
                 Some(data) if data.offset < part.offset => return Err(DAMAGED.into()),
                 Some(data) if data.offset == part.offset => data.length.min(part.length),
                 Some(data) => data.offset - part.offset,
                 None => part.length,
             };
             let length = length.min(BODY_BYTES_MAX as u64);
-            let bytes = self.take(length)?.into();
-            let rest = |of: Segment| {
-                Some(Segment { offset: of.offset + length, length: of.length - length }).filter(|rest| rest.length > 0)
-            };
-            rest(part).into_iter().for_each(|rest| self.parts.push_front(rest));
-            if let Some(data) = self.data.pop_front_if(|data| data.offset == part.offset) {
-                rest(data).into_iter().for_each(|rest| self.data.push_front(rest));
+            let bytes = self.read_exactly(length)?.into();
+            put_back_rest(&mut self.unread_parts, part, length);
+
+            // Only data is returned, and the zeros are dropped.
+            let read_data = self.unread_data.pop_front_if(|data| data.offset == part.offset);
+            if let Some(data) = read_data {
+                put_back_rest(&mut self.unread_data, data, length);
                 return Ok(Some(Item::Data { offset: part.offset, bytes }));
             }
         }
         self.skip_padding()?;
-        if self.data.is_empty() { Ok(None) } else { Err(DAMAGED.into()) }
+        if self.unread_data.is_empty() { Ok(None) } else { Err(DAMAGED.into()) }
     }
 
-    /// Four pieces in the header and 21 in each further block. The byte after them says whether another block follows.
-    fn map_in_header(&mut self, header: &Header) -> Result<Vec<u64>> {
+    /// Read a map in the old format of GNU tar. The header has four pairs of an offset and a length, and each further
+    /// block has 21. The byte after the pairs says whether another block follows.
+    fn read_map_in_header(&mut self, header: &Header) -> Result<Vec<u64>> {
         const DIGITS: usize = 12;
-        let (mut map, mut block, mut pieces) = (Vec::new(), Header(header.0), 386..482);
+        const PAIRS_IN_HEADER: header::Field = 386..482;
+        const PAIRS_IN_FURTHER_BLOCK: header::Field = 0..504;
+
+        let mut map = Vec::new();
+        let mut block = Header(header.0);
+        let mut pairs = PAIRS_IN_HEADER;
         while map.len() <= 2 * PIECES_MAX {
-            for at in pieces.clone().step_by(DIGITS) {
+            for at in pairs.clone().step_by(DIGITS) {
                 map.push(block.unsigned(at..at + DIGITS).ok_or(DAMAGED)?);
             }
-            if block.0[pieces.end] == 0 {
+            let is_last_block = block.0[pairs.end] == 0;
+            if is_last_block {
                 return Ok(map);
             }
-            (block, pieces) = (self.block()?, 0..504);
+            block = self.read_block()?;
+            pairs = PAIRS_IN_FURTHER_BLOCK;
         }
         Err(too_many_pieces())
     }
 
-    /// Lines with the number of pieces, and the offset and the length of each. They count among the `stored` bytes.
-    fn map_before_data(&mut self, stored: &mut u64) -> Result<Vec<u64>> {
-        let (mut numbers, mut line, mut wanted) = (Vec::new(), Vec::new(), 1);
+    /// Read a map in GNU's sparse format 1.0. Each line has a number: first the count of the pieces, and then the
+    /// offset and the length of each. The blocks of the map are subtracted from `stored_bytes`.
+    fn read_map_before_data(&mut self, stored_bytes: &mut u64) -> Result<Vec<u64>> {
+        let mut numbers = Vec::new();
+        let mut line = Vec::new();
+        // The first number tells how many more there are.
+        let mut wanted = 1;
         while numbers.len() < wanted && line.len() < BLOCK_BYTES {
-            *stored = stored.checked_sub(BLOCK_BYTES as u64).ok_or(DAMAGED)?;
-            for byte in self.take(BLOCK_BYTES as u64)? {
-                match byte {
-                    _ if numbers.len() == wanted => break,
-                    b'\n' => numbers.push(number(&std::mem::take(&mut line)).ok_or(DAMAGED)?),
-                    digit => line.push(digit),
+            *stored_bytes = stored_bytes.checked_sub(BLOCK_BYTES as u64).ok_or(DAMAGED)?;
+            for byte in self.read_exactly(BLOCK_BYTES as u64)? {
+                if numbers.len() == wanted {
+                    break;
                 }
-                match numbers[..] {
-                    [pieces] if pieces > PIECES_MAX as u64 => return Err(too_many_pieces()),
-                    [pieces] => wanted = 1 + 2 * pieces as usize,
-                    _ => {}
+                if byte != b'\n' {
+                    line.push(byte);
+                    continue;
+                }
+                numbers.push(number(&line).ok_or(DAMAGED)?);
+                line.clear();
+                if let [pieces] = numbers[..] {
+                    if pieces > PIECES_MAX as u64 {
+                        return Err(too_many_pieces());
+                    }
+                    wanted = 1 + 2 * pieces as usize;
                 }
             }
         }
@@ -251,105 +328,136 @@ impl Reader {
 
     // --- the end
 
-    /// Read what follows the members, from this block on: zeros, and in a backup its end.
-    fn end(&mut self, first: Header) -> Result<()> {
-        if self.members == 0 {
+    /// Read what follows the members, from the block `first` on: zeros, and in a backup its end.
+    fn read_end(&mut self, first: Header) -> Result<()> {
+        if self.members_read == 0 {
             return Err("it contains no files".into());
         }
-        let (mut block, mut is_verified) = (first.0.to_vec(), self.start.is_none());
+        let mut awaits_checksum = self.is_backup();
+        let mut block = first.0.to_vec();
         while !block.is_empty() {
             if block.iter().all(|byte| *byte == 0) {
                 self.hash.update(&block);
-            } else if is_verified {
-                return Err(self.trailing(&block));
+            } else if awaits_checksum {
+                let header = Header(block.as_slice().try_into().map_err(|_| Truncated)?);
+                self.verify_checksum(&header)?;
+                awaits_checksum = false;
             } else {
-                self.verify(&Header(block.as_slice().try_into().map_err(|_| Truncated)?))?;
-                is_verified = true;
+                return Err(self.trailing_error(&block));
             }
-            block = self.read(BLOCK_BYTES as u64)?;
+            block = self.read_at_most(BLOCK_BYTES as u64)?;
         }
-        if is_verified { Ok(()) } else { Err(Truncated) }
+        if awaits_checksum { Err(Truncated) } else { Ok(()) }
     }
 
-    /// Everything before this header counts for the checksum.
-    fn verify(&mut self, header: &Header) -> Result<()> {
-        let expected = End { members: self.members, checksum: format!("{:032x}", self.hash.digest128()) };
-        if Header(header.0).sealed() != header.0 || header.flag() != b'g' {
+    /// Read the end of a backup, and compare it with all that came before its header.
+    fn verify_checksum(&mut self, header: &Header) -> Result<()> {
+        let expected = End { members: self.members_read, checksum: format!("{:032x}", self.hash.digest128()) };
+        let is_as_written = Header(header.0).sealed() == header.0;
+        if !is_as_written || header.flag() != flag::GLOBAL {
             return Err(DAMAGED.into());
         }
-        match comment::<End>(&self.extended(header)?, END)? {
+        match comment::<End>(&self.read_extension(header)?, END)? {
             Some(end) if end == expected => Ok(()),
             _ => Err(format!("{DAMAGED}: its checksum is wrong").into()),
         }
     }
 
-    /// Why this block must not follow the end.
-    fn trailing(&mut self, block: &[u8]) -> ReadError {
-        let header = block.try_into().map(Header).ok().filter(|header| header.is_intact() && header.flag() == b'g');
-        let is_end = header
-            .is_some_and(|header| self.extended(&header).and_then(|records| self.keep_globals(&records)).is_err());
-        if is_end { DAMAGED.into() } else { TRAILING.into() }
+    /// The error for a block that follows the end. Usually another archive begins there. But the block may also be the
+    /// end of a backup whose start is damaged, which [`Reader::keep_globals`] refuses.
+    fn trailing_error(&mut self, block: &[u8]) -> ReadError {
+        let global = intact_header(block).filter(|header| header.flag() == flag::GLOBAL);
+        let Some(header) = global else { return TRAILING.into() };
+        match self.read_globals(&header) {
+            Ok(()) => TRAILING.into(),
+            Err(_) => DAMAGED.into(),
+        }
     }
 
     // --- bytes
 
-    /// The data of a header that describes the next one, or the archive.
-    fn extended(&mut self, header: &Header) -> Result<Vec<u8>> {
-        const LISTING: &[u8] = b"GNU.dumpdir=";
+    /// Read the data of a header that describes the next member, or the archive.
+    fn read_extension(&mut self, header: &Header) -> Result<Vec<u8>> {
         let size = header.unsigned(header::SIZE).ok_or(DAMAGED)?;
-        let mut data = self.take(size.min(BLOCK_BYTES as u64))?;
-        let is_listing =
-            self.is_increment() && data.split(|byte| *byte == b' ').nth(1).is_some_and(|key| key.starts_with(LISTING));
+        // The first block shows which limit applies.
+        let mut data = self.read_exactly(size.min(BLOCK_BYTES as u64))?;
+        let is_listing = self.is_increment() && begins_with_listing(&data);
         let limit = if is_listing { LISTING_BYTES_MAX } else { RECORDS_BYTES_MAX };
         if size > limit {
             return Err(format!("an extended header has {size} bytes, and the limit is {limit}").into());
         }
-        data.append(&mut self.take(size - data.len() as u64)?);
+
+        data.append(&mut self.read_exactly(size - data.len() as u64)?);
         self.skip_padding()?;
         Ok(data)
     }
 
-    /// Some programs write no end. That cannot be told from a pipe whose writer has failed between two members.
-    fn header(&mut self) -> Result<Header> {
-        let before = self.bytes;
-        match self.block() {
-            Err(Truncated) if self.start.is_none() && self.bytes == before => Err(UNENDED.into()),
+    /// Read the block in which the next header is expected.
+    fn read_header(&mut self) -> Result<Header> {
+        if let Some(first) = self.first.take() {
+            return Ok(first);
+        }
+        let before = self.bytes_read;
+        match self.read_block() {
+            // Some programs write no zeros at the end. Their archives are refused too, because they cannot be told from
+            // a pipe whose writer has failed between two members.
+            Err(Truncated) if !self.is_backup() && self.bytes_read == before => Err(UNENDED.into()),
             block => block,
         }
     }
 
-    /// The caller adds it to the checksum.
-    fn block(&mut self) -> Result<Header> {
-        Ok(Header(self.read(BLOCK_BYTES as u64)?.try_into().map_err(|_| Truncated)?))
+    /// Read one block, without adding it to the checksum.
+    fn read_block(&mut self) -> Result<Header> {
+        Ok(Header(self.read_at_most(BLOCK_BYTES as u64)?.try_into().map_err(|_| Truncated)?))
     }
 
     fn skip(&mut self, mut length: u64) -> Result<()> {
         while length > 0 {
-            length -= self.take(length.min(BODY_BYTES_MAX as u64))?.len() as u64;
+            let skipped = self.read_exactly(length.min(BODY_BYTES_MAX as u64))?;
+            length -= skipped.len() as u64;
         }
         Ok(())
     }
 
     fn skip_padding(&mut self) -> Result<()> {
-        self.skip(self.bytes.next_multiple_of(BLOCK_BYTES as u64) - self.bytes)
+        self.skip(self.bytes_read.next_multiple_of(BLOCK_BYTES as u64) - self.bytes_read)
     }
 
-    /// Exactly so many bytes, which count for the checksum.
-    fn take(&mut self, length: u64) -> Result<Vec<u8>> {
-        let bytes = self.read(length)?;
+    /// Read `length` bytes, and add them to the checksum.
+    fn read_exactly(&mut self, length: u64) -> Result<Vec<u8>> {
+        let bytes = self.read_at_most(length)?;
         self.hash.update(&bytes);
         if bytes.len() as u64 == length { Ok(bytes) } else { Err(Truncated) }
     }
 
-    /// Fewer bytes only at the end of the input. Memory grows only with what is really there.
-    fn read(&mut self, length: u64) -> Result<Vec<u8>> {
+    /// Read `length` bytes, or fewer at the end of the input. A large buffer grows only with the bytes that arrive.
+    fn read_at_most(&mut self, length: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length.min(BODY_BYTES_MAX as u64) as usize);
         self.input.by_ref().take(length).read_to_end(&mut bytes)?;
-        self.bytes += bytes.len() as u64;
+        self.bytes_read += bytes.len() as u64;
         Ok(bytes)
     }
 }
 
+/// The first `length` bytes of a segment were read. Put what is left of the segment in front of the unread ones.
+fn put_back_rest(unread: &mut VecDeque<Segment>, segment: Segment, length: u64) {
+    if segment.length > length {
+        unread.push_front(Segment { offset: segment.offset + length, length: segment.length - length });
+    }
+}
+
+/// These bytes as a header, if they are a whole block with the right checksum.
+fn intact_header(block: &[u8]) -> Option<Header> {
+    block.try_into().map(Header).ok().filter(Header::is_intact)
+}
+
+/// Whether the first of these records lists the names of a directory.
+fn begins_with_listing(records: &[u8]) -> bool {
+    let after_length = records.split(|byte| *byte == b' ').nth(1);
+    after_length.is_some_and(|record| record.starts_with(b"GNU.dumpdir="))
+}
+
+/// The error for an input whose first block is no header.
 fn not_an_archive(first: &[u8]) -> String {
     match compression::other_program(first) {
         Some(program) => {
@@ -365,7 +473,8 @@ fn not_an_archive(first: &[u8]) -> String {
     }
 }
 
-fn of_member(name: &[u8], error: ReadError) -> ReadError {
+/// Add the name of a member to an error in that member.
+fn name_member(name: &[u8], error: ReadError) -> ReadError {
     match error {
         Truncated => Truncated,
         ReadError::Other(why) => format!("{}: {why}", printable(&name[..name.len().min(SHOWN_BYTES_MAX)])).into(),
@@ -376,12 +485,10 @@ fn too_many_pieces() -> ReadError {
     format!("it has more than {PIECES_MAX} holes").into()
 }
 
-/// The value in a comment that begins with this mark.
+/// The JSON value in the comment among these records, if the comment begins with this mark.
 fn comment<T: serde::de::DeserializeOwned>(records: &[u8], mark: &str) -> Result<Option<T>> {
     let records = record::decode(records).ok_or(DAMAGED)?;
-    let text = records
-        .iter()
-        .find(|record| record.key == b"comment")
-        .and_then(|comment| comment.value.strip_prefix(mark.as_bytes()));
-    text.map(|text| serde_json::from_slice(text).map_err(|_| DAMAGED.into())).transpose()
+    let Some(comment) = records.iter().find(|record| record.key == b"comment") else { return Ok(None) };
+    let Some(json) = comment.value.strip_prefix(mark.as_bytes()) else { return Ok(None) };
+    serde_json::from_slice(json).map(Some).map_err(|_| DAMAGED.into())
 }

@@ -1,4 +1,7 @@
-//! Records of extended headers, `LENGTH KEY=VALUE\n`, and how single values are written there.
+//! The records of pax extended headers, and how numbers, times and names are written in them.
+//!
+//! A record is `LENGTH KEY=VALUE\n`, where the length counts the whole record: `12 uid=1000\n`. So a value may contain
+//! any byte.
 
 use keelfs_fs::Timestamp;
 
@@ -29,10 +32,10 @@ pub fn encode<'a>(records: impl IntoIterator<Item = PaxRecord<'a>>) -> Vec<u8> {
     bytes
 }
 
-/// `None`: these are no records.
+/// Parse the data of an extended header. `None`: it is invalid.
 pub fn decode(mut bytes: &[u8]) -> Option<Vec<PaxRecord<'_>>> {
     let mut records = Vec::new();
-    // Some programs count their padding.
+    // Zeros may follow the last record, because some programs include their padding in the size of the header's data.
     while bytes.iter().any(|byte| *byte != 0) {
         let space = bytes.iter().position(|byte| *byte == b' ')?;
         let length = number(&bytes[..space])? as usize;
@@ -44,22 +47,26 @@ pub fn decode(mut bytes: &[u8]) -> Option<Vec<PaxRecord<'_>>> {
     Some(records)
 }
 
-/// Decimal digits.
+/// Parse a number that has only decimal digits.
 pub fn number(digits: &[u8]) -> Option<u64> {
-    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()
+    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// Seconds since 1970, with nanoseconds.
+/// The text of a time: seconds since 1970, with nine digits after the point unless these are all 0.
 pub fn time(Timestamp { seconds, nanos }: Timestamp) -> String {
     match (seconds < 0, nanos) {
         (_, 0) => seconds.to_string(),
         (false, _) => format!("{seconds}.{nanos:09}"),
-        // Nanoseconds count towards the future, digits after the point away from 0.
+        // `nanos` counts towards the future, but the digits after the point count away from 0. So -5 s and 6 ns are
+        // written as -4.999999994.
         (true, _) => format!("-{}.{:09}", (seconds + 1).unsigned_abs(), NANOS_PER_SECOND - nanos),
     }
 }
 
+/// The reverse of [`time`]. Digits beyond the nanoseconds are ignored.
 pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     let (is_negative, text) = match text.strip_prefix(b"-") {
         Some(text) => (true, text),
@@ -70,6 +77,7 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     let mut digits = parts.next().unwrap_or_default().to_vec();
     digits.resize(9, b'0');
     let nanos = number(&digits)? as u32;
+
     let (seconds, nanos) = match (is_negative, nanos) {
         (false, _) => (seconds, nanos),
         (true, 0) => (-seconds, nanos),
@@ -78,7 +86,8 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     Some(Timestamp { seconds: seconds.try_into().ok()?, nanos })
 }
 
-/// The name of an attribute may have any byte, and the key of a record ends at the equals sign.
+/// Escape the name of an attribute for the key of a record. The name may have any byte, but a key ends at the first
+/// `=`.
 pub fn escaped(name: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(name.len());
     for byte in name {
@@ -91,7 +100,7 @@ pub fn escaped(name: &[u8]) -> Vec<u8> {
     escaped
 }
 
-/// GNU tar escapes only those two bytes, and bsdtar many more.
+/// The reverse of [`escaped`], for any byte: GNU tar escapes only `%` and `=`, but bsdtar many more.
 pub fn unescaped(key: &[u8]) -> Vec<u8> {
     percent_encoding::percent_decode(key).collect()
 }

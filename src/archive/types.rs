@@ -8,18 +8,21 @@ use uuid::Uuid;
 
 /// The format that this build writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
-/// How comments begin.
+/// How the comment with the [`Start`] of a backup begins.
 pub const START: &str = "keelfs backup ";
+/// How the comment with the [`End`] of a backup begins.
 pub const END: &str = "keelfs end ";
-/// Of a file whose holes are not whole blocks: the offset and the length of each piece of data, separated by commas.
+/// How the comment of a file begins whose holes are not whole blocks. The offset and the length of each piece of data
+/// follow, separated by commas.
 pub const PIECES: &str = "keelfs data ";
+/// How the key of a record with an extended attribute begins.
 pub const XATTR: &str = "SCHILY.xattr.";
 
-/// Why an archive cannot be read.
+/// The error says why an archive cannot be read.
 pub type Result<T> = std::result::Result<T, String>;
 pub const DAMAGED: &str = "it is damaged";
 
-/// Which backup this is.
+/// The first thing in a backup, which says which backup this is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
     pub format: u32,
@@ -28,15 +31,17 @@ pub struct Start {
     pub path: String,
     /// The last log entry that the archive reflects.
     pub entry: u64,
-    /// The archive contains only what later entries have changed.
+    /// Set in an increment, which contains only what the log entries after this one have changed.
     pub since: Option<u64>,
-    /// It is of a snapshot, and so lacks the files that expire. Earlier releases ignore this field, and the later ones.
+    /// A snapshot was saved, so the archive lacks the files that expire. Earlier releases ignore this field, and the
+    /// fields below.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_snapshot: bool,
-    /// It is of a stopped node, whose last entries the cluster may never have committed. So it has no increments.
+    /// The disk of a stopped node was saved. The cluster may never have committed the last entries of that node, so no
+    /// increment can follow this backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_disk: bool,
-    /// Those of the cluster, if the whole tree was saved.
+    /// The cluster's schedules, if the whole tree was saved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<SavedSchedule>,
 }
@@ -49,10 +54,11 @@ pub struct SavedSchedule {
     pub keep: u32,
 }
 
+/// The last thing in a backup, which proves that the backup is complete and intact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct End {
     pub members: u64,
-    /// XXH3-128, in hexadecimal.
+    /// The XXH3-128 of all earlier bytes, in hexadecimal.
     pub checksum: String,
 }
 
@@ -72,7 +78,7 @@ pub struct Member {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberKind {
-    /// The data follows.
+    /// A regular file. Its data follows in the archive.
     File(Content),
     /// In an increment, `names` lists all entries of the directory.
     Directory {
@@ -88,19 +94,20 @@ pub enum MemberKind {
     BlockDevice {
         rdev: u32,
     },
-    /// Another name of an earlier member.
+    /// A hard link: another name of the earlier member with the path `to`.
     Link {
         to: Vec<u8>,
     },
 }
 
-/// A name in a directory.
+/// A name in the list of a directory's entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListedName {
     pub name: Vec<u8>,
     pub is_directory: bool,
 }
 
+/// The size of a file, and where its holes are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     pub size: u64,
@@ -108,6 +115,7 @@ pub struct Content {
     pub segments: Option<Vec<Segment>>,
 }
 
+/// A range of bytes in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     pub offset: u64,
@@ -123,12 +131,15 @@ impl Segment {
 impl Content {
     /// Where the data is, in order.
     pub fn data(&self) -> Vec<Segment> {
-        let whole =
-            || Some(Segment { offset: 0, length: self.size }).filter(|all| all.length > 0).into_iter().collect();
-        self.segments.clone().unwrap_or_else(whole)
+        match &self.segments {
+            Some(segments) => segments.clone(),
+            None if self.size == 0 => Vec::new(),
+            None => vec![Segment { offset: 0, length: self.size }],
+        }
     }
 
-    /// The parts of the file that a backup contains: the blocks with data. GNU tar begins a new block for each part.
+    /// The parts of the file that a backup contains: the data, extended to whole blocks, because GNU tar expects each
+    /// part to begin a new block. Parts that then touch or overlap are joined.
     pub fn blocks(&self) -> Vec<Segment> {
         let mut blocks: Vec<Segment> = Vec::new();
         for data in self.data() {

@@ -1,7 +1,11 @@
-//! Writes a backup.
+//! Writes a backup in the pax format.
+//!
+//! A value goes into its field of the header if it fits, and otherwise into a record of an extended header. For
+//! example, the field for the name has 100 bytes, so a longer path becomes the record `path`. Times, attributes and
+//! holes always need records. GNU tar and bsdtar must be able to extract the result.
 
 use super::acl;
-use super::header::{self, BLOCK_BYTES, Field, Header};
+use super::header::{self, BLOCK_BYTES, Field, Header, flag};
 use super::record::{self, PaxRecord};
 use super::types::{Content, END, End, ListedName, Member, MemberKind, PIECES, START, Segment, Start, XATTR};
 use keelfs_fs::AclKind;
@@ -12,11 +16,15 @@ use xxhash_rust::xxh3::Xxh3;
 /// The longest list of the exact pieces of a file, in bytes. bsdtar refuses extended headers above 1 MiB.
 const PIECES_BYTES_MAX: usize = 768 << 10;
 
-/// After a file, its [blocks](Content::blocks) must be written.
+/// Writes one archive. Call [`Writer::member`] for each name. After a regular file, [write](Writer::write) its
+/// [blocks](Content::blocks), and call [`Writer::pad`].
 pub struct Writer<'a> {
     out: &'a mut (dyn Write + Send),
+    /// The checksum of the archive so far.
     hash: Box<Xxh3>,
+    /// How many members were written.
     pub members: u64,
+    /// How many bytes were written, including the headers.
     pub bytes: u64,
 }
 
@@ -27,10 +35,11 @@ impl<'a> Writer<'a> {
         Ok(writer)
     }
 
+    /// Write all that precedes the data of a member.
     pub fn member(&mut self, member: &Member) -> io::Result<()> {
         let Encoded { header, records, long_names, map } = Encoded::of(member);
         if !records.is_empty() {
-            self.extended(b'x', &records)?;
+            self.extended(flag::EXTENDED, &records)?;
         }
         for (flag, name) in long_names {
             self.extended(flag, &[&name[..], b"\0"].concat())?;
@@ -40,14 +49,14 @@ impl<'a> Writer<'a> {
         self.write(&map)
     }
 
-    /// Data of the last file.
+    /// Write data of the last member.
     pub fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.hash.update(data);
         self.bytes += data.len() as u64;
         self.out.write_all(data)
     }
 
-    /// The data of the last file is complete.
+    /// Fill the last block with zeros, after all data of a member.
     pub fn pad(&mut self) -> io::Result<()> {
         let used = (self.bytes % BLOCK_BYTES as u64) as usize;
         if used == 0 { Ok(()) } else { self.write(&[0; BLOCK_BYTES][used..]) }
@@ -60,15 +69,18 @@ impl<'a> Writer<'a> {
         self.comment(END, &end)
     }
 
+    /// Write a global header whose comment is the mark, and then the value as JSON.
     fn comment(&mut self, mark: &str, value: &impl Serialize) -> io::Result<()> {
         let text = format!("{mark}{}", serde_json::to_string(value)?);
         let record = record::encode([PaxRecord { key: b"comment", value: text.as_bytes() }]);
-        self.extended(b'g', &record)
+        self.extended(flag::GLOBAL, &record)
     }
 
-    fn extended(&mut self, flag: u8, data: &[u8]) -> io::Result<()> {
-        let mut header = Header::new(flag);
-        header.set_text(header::NAME, if matches!(flag, b'x' | b'g') { b"././@PaxHeader" } else { b"././@LongLink" });
+    /// Write a header that describes the next member or the archive, and its data.
+    fn extended(&mut self, type_flag: u8, data: &[u8]) -> io::Result<()> {
+        let is_pax = matches!(type_flag, flag::EXTENDED | flag::GLOBAL);
+        let mut header = Header::new(type_flag);
+        header.set_text(header::NAME, if is_pax { b"././@PaxHeader" } else { b"././@LongLink" });
         header.set_number(header::MODE, 0o644);
         header.set_number(header::SIZE, data.len() as u64);
         self.write(&header.sealed())?;
@@ -80,71 +92,91 @@ impl<'a> Writer<'a> {
 /// All that precedes the data of a member.
 struct Encoded {
     header: Header,
-    /// Of the extended header.
+    /// The records of the extended header.
     records: Vec<u8>,
-    /// The headers of GNU tar for long names, by their types.
+    /// The names that need a header of GNU tar, each with the type flag of that header.
     long_names: Vec<(u8, Vec<u8>)>,
-    /// Of a file with holes.
+    /// Where a file with holes has data. Empty for other members.
     map: Vec<u8>,
 }
 
 impl Encoded {
     fn of(member: &Member) -> Encoded {
-        let header = Header::new(flag(&member.kind));
+        let header = Header::new(type_flag(&member.kind));
         let mut encoded = Encoded { header, records: Vec::new(), long_names: Vec::new(), map: Vec::new() };
         let mut name = [b"./", &member.path[..]].concat();
         match &member.kind {
-            MemberKind::File(content) => encoded.content(content, &mut name),
+            MemberKind::File(content) => encoded.set_content(content, &mut name),
             MemberKind::Directory { names } => {
-                name.extend((!member.path.is_empty()).then_some(b'/'));
-                names.iter().for_each(|names| encoded.add("GNU.dumpdir", encode_names(names)));
+                if !member.path.is_empty() {
+                    name.push(b'/');
+                }
+                if let Some(names) = names {
+                    encoded.add("GNU.dumpdir", encode_names(names));
+                }
             }
-            MemberKind::Symlink { target } => encoded.text(header::LINK, ("linkpath", b'K'), target),
-            MemberKind::Link { to } => encoded.text(header::LINK, ("linkpath", b'K'), &[b"./", &to[..]].concat()),
+            MemberKind::Symlink { target } => encoded.set_link_target(target),
+            MemberKind::Link { to } => encoded.set_link_target(&[b"./", &to[..]].concat()),
             MemberKind::Fifo => {}
             MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => {
                 encoded.header.set_number(header::MAJOR, libc::major((*rdev).into()).into());
                 encoded.header.set_number(header::MINOR, libc::minor((*rdev).into()).into());
             }
         }
-        encoded.text(header::NAME, ("path", b'L'), &name);
-        encoded.attributes(member);
+        encoded.set_text(header::NAME, "path", flag::GNU_LONG_NAME, &name);
+        encoded.set_attributes(member);
         encoded
     }
 
+    /// Add a record.
     fn add(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.records.extend(record::encode([PaxRecord { key: key.as_ref(), value: value.as_ref() }]));
     }
 
-    fn number(&mut self, field: Field, key: &str, number: u64) {
-        if !self.header.set_number(field, number) {
+    /// Store a number in a field, or else in a record with this key.
+    fn set_number(&mut self, field: Field, key: &str, number: u64) {
+        let fits = self.header.set_number(field, number);
+        if !fits {
             self.add(key, number.to_string());
         }
     }
 
-    /// Readers convert a record from UTF-8 to their locale, and fail if they cannot. So only ASCII goes there.
-    fn text(&mut self, field: Field, (key, flag): (&str, u8), text: &[u8]) {
-        match text.len() > field.len() {
-            true if text.is_ascii() => self.add(key, text),
-            true => self.long_names.push((flag, text.to_vec())),
-            false => {}
+    fn set_link_target(&mut self, target: &[u8]) {
+        self.set_text(header::LINK, "linkpath", flag::GNU_LONG_LINK, target);
+    }
+
+    /// Store a text in a field. A text that is too long also goes into a record with this key, or into a header of GNU
+    /// tar with this flag.
+    fn set_text(&mut self, field: Field, key: &str, gnu_flag: u8, text: &[u8]) {
+        if text.len() > field.len() {
+            // Readers convert a record from UTF-8 to their locale, and fail if they cannot. So only ASCII goes there.
+            if text.is_ascii() {
+                self.add(key, text);
+            } else {
+                self.long_names.push((gnu_flag, text.to_vec()));
+            }
         }
         self.header.set_text(field, text);
     }
 
-    fn content(&mut self, content: &Content, name: &mut Vec<u8>) {
+    /// Store the size and the holes of a file. A file with holes may get another `name` for its header.
+    fn set_content(&mut self, content: &Content, name: &mut Vec<u8>) {
         let blocks = content.blocks();
         let stored: u64 = blocks.iter().map(|block| block.length).sum();
         if stored < content.size {
             self.map = encode_map(&blocks, content.size);
             self.add("GNU.sparse.major", "1");
             self.add("GNU.sparse.minor", "0");
-            // A program that does not know holes then leaves the real name alone.
+            // A program that does not know this format extracts the map and the data as one file. It must not give that
+            // file the real name.
             if name.is_ascii() {
-                self.add("GNU.sparse.name", std::mem::replace(name, b"./GNUSparseFile.0/file".into()));
+                let real_name = std::mem::replace(name, b"./GNUSparseFile.0/file".into());
+                self.add("GNU.sparse.name", real_name);
             }
             self.add("GNU.sparse.realsize", content.size.to_string());
         }
+
+        // If the blocks include parts of holes, a comment says exactly where the data is.
         if let Some(segments) = content.segments.as_ref().filter(|segments| **segments != blocks) {
             let pieces: Vec<_> = segments.iter().map(|piece| format!("{},{}", piece.offset, piece.length)).collect();
             let comment = format!("{PIECES}{}", pieces.join(","));
@@ -152,52 +184,60 @@ impl Encoded {
                 self.add("comment", comment);
             }
         }
-        self.number(header::SIZE, "size", self.map.len() as u64 + stored);
+        self.set_number(header::SIZE, "size", self.map.len() as u64 + stored);
     }
 
-    fn attributes(&mut self, member: &Member) {
+    fn set_attributes(&mut self, member: &Member) {
         self.header.set_number(header::MODE, member.mode.into());
         self.header.set_number(header::MTIME, member.mtime.seconds.try_into().unwrap_or(0));
-        self.number(header::UID, "uid", member.uid.into());
-        self.number(header::GID, "gid", member.gid.into());
-        // Also for a further name of a file: some programs set its time again.
+        self.set_number(header::UID, "uid", member.uid.into());
+        self.set_number(header::GID, "gid", member.gid.into());
+        // A hard link gets the exact times too, because some programs set the times of its file again.
         self.add("mtime", record::time(member.mtime));
         self.add("atime", record::time(member.atime));
+
         for (name, value) in &member.xattrs {
-            match AclKind::named(name).and_then(|kind| Some((kind, acl::text(value)?))) {
-                Some((AclKind::Access, text)) => self.add("SCHILY.acl.access", text),
-                Some((AclKind::Default, text)) => self.add("SCHILY.acl.default", text),
-                None => {}
+            // An access list is stored twice: as text, and like any other attribute.
+            if let Some(kind) = AclKind::named(name)
+                && let Some(text) = acl::text(value)
+            {
+                match kind {
+                    AclKind::Access => self.add("SCHILY.acl.access", text),
+                    AclKind::Default => self.add("SCHILY.acl.default", text),
+                }
             }
             self.add([XATTR.as_bytes(), &record::escaped(name)].concat(), value);
         }
     }
 }
 
-fn flag(kind: &MemberKind) -> u8 {
+fn type_flag(kind: &MemberKind) -> u8 {
     match kind {
-        MemberKind::File(_) => b'0',
-        MemberKind::Link { .. } => b'1',
-        MemberKind::Symlink { .. } => b'2',
-        MemberKind::CharDevice { .. } => b'3',
-        MemberKind::BlockDevice { .. } => b'4',
-        MemberKind::Directory { .. } => b'5',
-        MemberKind::Fifo => b'6',
+        MemberKind::File(_) => flag::FILE,
+        MemberKind::Link { .. } => flag::HARD_LINK,
+        MemberKind::Symlink { .. } => flag::SYMLINK,
+        MemberKind::CharDevice { .. } => flag::CHAR_DEVICE,
+        MemberKind::BlockDevice { .. } => flag::BLOCK_DEVICE,
+        MemberKind::Directory { .. } => flag::DIRECTORY,
+        MemberKind::Fifo => flag::FIFO,
     }
 }
 
-/// The map of GNU's sparse format 1.0: decimal numbers in lines. An empty segment at the end stands for a hole there.
+/// The map of GNU's sparse format 1.0. Each line has a decimal number: first the count of the segments, and then the
+/// offset and the length of each. If the file ends with a hole, an empty segment marks its end.
 fn encode_map(segments: &[Segment], size: u64) -> Vec<u8> {
     let ends_with_data = segments.last().is_some_and(|last| last.end() == size);
-    let last = (!ends_with_data).then_some(Segment { offset: size, length: 0 });
-    let all = || segments.iter().chain(&last);
-    let mut map = format!("{}\n", all().count()).into_bytes();
-    all().for_each(|segment| map.extend(format!("{}\n{}\n", segment.offset, segment.length).bytes()));
+    let end_mark: &[Segment] = if ends_with_data { &[] } else { &[Segment { offset: size, length: 0 }] };
+    let mut map = format!("{}\n", segments.len() + end_mark.len()).into_bytes();
+    for segment in segments.iter().chain(end_mark) {
+        map.extend(format!("{}\n{}\n", segment.offset, segment.length).bytes());
+    }
     map.resize(map.len().next_multiple_of(BLOCK_BYTES), 0);
     map
 }
 
-/// Each name after a letter for its type, followed by a NUL; and another one at the end. GNU tar expects them in order.
+/// The value of `GNU.dumpdir`. Each name follows a letter for its type, and ends with a NUL. Another NUL ends the list.
+/// GNU tar expects the names in sorted order.
 fn encode_names(names: &[ListedName]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for ListedName { name, is_directory } in names {
