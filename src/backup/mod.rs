@@ -1,4 +1,13 @@
-//! Backups: a tree as of one log entry as a tar [archive](crate::archive), and the way back.
+//! Saves a tree into a tar [archive](crate::archive), and restores a tree from archives or from a snapshot.
+//!
+//! For example, `keelfs backup` asks a node for a view at the log entry 500, and writes all files of that view into an
+//! archive, while programs go on changing the live tree. The next night, it writes an *increment*: an archive with only
+//! what the entries after 500 have changed. A full backup and its increments form a chain.
+//!
+//! Invariants:
+//!
+//! * An archive shows the tree as of one log entry.
+//! * A restored tree becomes visible in one log entry, and only after all its archives have proved intact.
 //!
 //! | part | contents |
 //! |---|---|

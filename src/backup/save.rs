@@ -1,7 +1,8 @@
-//! Reads a tree and writes its members: each directory, then its files, then its subdirectories.
+//! Walks through a tree, and writes its members into an archive.
 //!
-//! Only one page of each open directory is in memory, and the first name of each file with several. The attributes and
-//! contents of small files are read ahead, many at a time.
+//! A directory is read in pages. The directory itself is written first, then the files of a page, and then the
+//! subdirectories of that page. So the memory holds only one page of each directory on the current path, and the first
+//! name of each file with hard links. The attributes and contents of small files are read ahead, many at a time.
 //!
 //! An increment contains what has changed since an earlier entry:
 //!
@@ -35,14 +36,19 @@ pub const DAMAGED_SUFFIX: &str = ".keelfs-damaged";
 /// What an archive lacks.
 #[derive(Default)]
 pub struct Omitted {
-    /// An archive cannot contain them.
+    /// The number of sockets. An archive cannot contain them.
     pub sockets: u64,
+    /// The files whose data is damaged on the disk of a stopped node.
     pub damaged: Vec<TreePath>,
 }
 
+/// Why a tree cannot be saved.
 pub enum Error {
+    /// The archive cannot be written.
     Archive(io::Error),
+    /// This path of the tree cannot be read.
     Call(TreePath, Failure),
+    /// The path that is to be saved is no directory.
     NotDirectory,
 }
 
@@ -52,11 +58,13 @@ impl From<io::Error> for Error {
     }
 }
 
+/// One walk through the tree. Its paths begin at the saved directory, as in the archive.
 struct Walk<'a, 'w> {
     source: &'a Source,
     writer: &'a mut Writer<'w>,
+    /// For an increment: the log entry of the backup before it.
     since: Option<LogIndex>,
-    /// The first name of each file that may have more.
+    /// The first name of each file with hard links.
     linked: HashMap<Ino, FirstName>,
     omitted: Omitted,
     /// Gets the members and the bytes so far.
@@ -65,7 +73,7 @@ struct Walk<'a, 'w> {
     top: &'a TreePath,
 }
 
-/// The first name of a file.
+/// The first name of a file with hard links. The other names are written as links to it.
 struct FirstName {
     path: Vec<u8>,
     /// This archive contains the file. If not, an earlier one does, under this name.
@@ -75,11 +83,12 @@ struct FirstName {
 /// A directory whose entries are being written.
 struct OpenDirectory {
     path: Vec<u8>,
-    /// Everything below counts as changed.
-    all: bool,
+    /// Everything below the directory is written: this is a full backup, or the directory or one above it was moved.
+    saves_all: bool,
     ino: Ino,
     /// The cookie of the last entry that was read.
     after: u64,
+    /// The subdirectories in the current page that are still to be written.
     subdirectories: IntoIter<DirectoryEntry>,
 }
 
@@ -87,13 +96,16 @@ struct OpenDirectory {
 struct Prefetched {
     entry: DirectoryEntry,
     details: Details,
+    /// The target of a symbolic link. Empty for other kinds.
     target: Bytes,
+    /// The content of a small file without holes.
     content: Option<Bytes>,
-    /// See [`Source::remains`].
-    remains: Option<Vec<Segment>>,
+    /// Set if the file is damaged. See [`Source::intact_parts`].
+    intact_parts: Option<Vec<Segment>>,
 }
 
-/// Write the directory `top`, or what has changed there `since` an entry.
+/// Write the directory `top`, or only what has changed there `since` a log entry. `progress` gets the number of the
+/// members and of the bytes so far.
 pub async fn save(
     source: &Source,
     (top, since): (&TreePath, Option<LogIndex>),
@@ -113,94 +125,113 @@ impl Walk<'_, '_> {
             return Err(Error::NotDirectory);
         }
         let is_moved = self.is_moved(top.ino).await.map_err(failed)?;
-        let mut open = vec![self.open(top, Vec::new(), is_moved).await?];
-        while let Some(level) = open.last_mut() {
-            if let Some(entry) = level.subdirectories.next() {
-                let (path, all) = (join(&level.path, &entry), level.all);
-                let level = self.open(entry.attributes, path, all).await?;
-                open.push(level);
+
+        // The directories from the top down to the current one.
+        let mut stack = vec![self.open_directory(top, Vec::new(), is_moved).await?];
+        while let Some(directory) = stack.last_mut() {
+            if let Some(entry) = directory.subdirectories.next() {
+                let path = join(&directory.path, &entry);
+                let below = self.open_directory(entry.attributes, path, directory.saves_all).await?;
+                stack.push(below);
                 continue;
             }
-            let page = self.source.next_page(level.ino, &mut level.after).await;
-            let Some(page) = page.map_err(|failure| self.failed(&level.path, failure))? else {
-                open.pop();
+
+            let page = self.source.next_page(directory.ino, &mut directory.after).await;
+            let Some(page) = page.map_err(|failure| self.failed(&directory.path, failure))? else {
+                stack.pop();
                 continue;
             };
-            let (directories, files): (Vec<_>, Vec<_>) =
+            let (subdirectories, files): (Vec<_>, Vec<_>) =
                 page.into_iter().partition(|entry| entry.attributes.kind == FileKind::Directory);
-            level.subdirectories = directories.into_iter();
-            self.files(level, files).await?;
+            directory.subdirectories = subdirectories.into_iter();
+            self.write_files(directory, files).await?;
         }
         Ok(())
     }
 
-    /// Write a directory, if it belongs to the backup.
-    async fn open(&mut self, found: Attributes, path: Vec<u8>, all: bool) -> Result<OpenDirectory, Error> {
+    /// Begin with a directory, and write its member if it belongs to the backup.
+    async fn open_directory(
+        &mut self,
+        found: Attributes,
+        path: Vec<u8>,
+        parent_saves_all: bool,
+    ) -> Result<OpenDirectory, Error> {
         let failed = |failure| self.failed(&path, failure);
         let details = self.source.ask(ask::details(found.ino)).await.map_err(failed)?;
-        let all = all || self.since.is_none_or(|since| details.moved > since);
-        let mut is_changed = all || self.is_newer(&found) || path.is_empty();
-        let names = match self.since {
-            None => None,
-            Some(_) => {
-                let (names, has_changed) = self.names(found.ino).await.map_err(failed)?;
-                is_changed |= has_changed;
-                Some(names)
-            }
-        };
-        if is_changed {
+        let saves_all = parent_saves_all || self.since.is_none_or(|since| details.moved > since);
+        let is_top = path.is_empty();
+        let mut is_written = saves_all || is_top || self.is_newer(&found);
+
+        let mut names = None;
+        if self.since.is_some() {
+            let (listed, has_included_files) = self.list_names(found.ino).await.map_err(failed)?;
+            names = Some(listed);
+            is_written |= has_included_files;
+        }
+
+        if is_written {
             let member = member(path.clone(), &found, &details, MemberKind::Directory { names });
             self.writer.member(&member)?;
         }
-        Ok(OpenDirectory { path, all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
+        Ok(OpenDirectory { path, saves_all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
     }
 
-    /// All names in a directory, and whether files among them have changed.
-    async fn names(&self, ino: Ino) -> Result<(Vec<ListedName>, bool), Failure> {
-        let (mut names, mut has_changed, mut after) = (Vec::new(), false, 0);
+    /// All names in a directory, sorted, and whether any file among them belongs to the increment.
+    async fn list_names(&self, ino: Ino) -> Result<(Vec<ListedName>, bool), Failure> {
+        let mut names = Vec::new();
+        let mut has_included_files = false;
+        let mut after = 0;
         while let Some(page) = self.source.next_page(ino, &mut after).await? {
             for DirectoryEntry { name, attributes, .. } in page.iter().filter(|entry| !is_socket(entry)) {
                 let is_directory = attributes.kind == FileKind::Directory;
-                has_changed |= !is_directory && self.is_included(attributes);
+                has_included_files |= !is_directory && self.is_included(attributes);
                 names.push(ListedName { name: name.as_bytes().to_vec(), is_directory });
             }
         }
         names.sort();
-        Ok((names, has_changed))
+        Ok((names, has_included_files))
     }
 
-    /// Write everything in a page that is not a directory.
-    async fn files(&mut self, level: &OpenDirectory, mut page: Vec<DirectoryEntry>) -> Result<(), Error> {
-        let before = page.len();
-        page.retain(|entry| !is_socket(entry));
-        self.omitted.sockets += (before - page.len()) as u64;
+    /// Write those of these entries that belong to the backup. None of them is a directory.
+    async fn write_files(&mut self, directory: &OpenDirectory, entries: Vec<DirectoryEntry>) -> Result<(), Error> {
         let mut wanted = Vec::new();
-        for entry in page {
-            if level.all || self.is_included(&entry.attributes) {
+        for entry in entries {
+            if is_socket(&entry) {
+                self.omitted.sockets += 1;
+            } else if directory.saves_all || self.is_included(&entry.attributes) {
                 wanted.push(entry);
             } else if entry.attributes.nlink > 1 {
-                let first = FirstName { path: join(&level.path, &entry), is_written: false };
+                // An earlier archive has this file. If another name of it is in a moved directory, that name is
+                // written as a link to this one.
+                let first = FirstName { path: join(&directory.path, &entry), is_written: false };
                 self.linked.entry(entry.attributes.ino).or_insert(first);
             }
         }
+
         let source = self.source;
-        let find = |entry| in_task(find(source.clone(), entry));
-        let mut ahead = stream::iter(wanted).map(find).buffered(FILES_AHEAD);
-        while let Some((entry, found)) = ahead.next().await {
-            let path = join(&level.path, &entry);
-            match found {
-                Ok(found) => self.file(path, found).await?,
-                Err(failure) => return Err(self.failed(&path, failure)),
-            }
+        let read_ahead = |entry: DirectoryEntry| {
+            let source = source.clone();
+            in_task(async move {
+                let prefetched = prefetch(&source, &entry).await;
+                (entry, prefetched)
+            })
+        };
+        let mut files = stream::iter(wanted).map(read_ahead).buffered(FILES_AHEAD);
+        while let Some((entry, prefetched)) = files.next().await {
+            let path = join(&directory.path, &entry);
+            let prefetched = prefetched.map_err(|failure| self.failed(&path, failure))?;
+            self.write_file(path, prefetched).await?;
         }
         Ok(())
     }
 
-    async fn file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
+    async fn write_file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
         let attributes = found.entry.attributes;
-        if let Some(remains) = &found.remains {
-            return self.damaged_file(path, &found, remains).await;
+        if let Some(intact_parts) = &found.intact_parts {
+            return self.write_damaged_file(path, &found, intact_parts).await;
         }
+
+        // Only the first name of a file gets its data and its extended attributes.
         if let Some(first) = self.linked.get(&attributes.ino) {
             let mut link = member(path, &attributes, &found.details, MemberKind::Link { to: first.path.clone() });
             link.xattrs.clear();
@@ -209,6 +240,7 @@ impl Walk<'_, '_> {
         if attributes.nlink > 1 {
             self.linked.insert(attributes.ino, FirstName { path: path.clone(), is_written: true });
         }
+
         let rdev = attributes.rdev;
         let kind = match attributes.kind {
             FileKind::Symlink => MemberKind::Symlink { target: found.target.to_vec() },
@@ -226,7 +258,7 @@ impl Walk<'_, '_> {
         if let MemberKind::File(content) = &member.kind {
             match found.content {
                 Some(bytes) => self.writer.write(&bytes)?,
-                None => self.content(attributes.ino, content, &member.path).await?,
+                None => self.write_content(attributes.ino, content, &member.path).await?,
             }
             self.writer.pad()?;
         }
@@ -234,31 +266,29 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Write the intact parts of a file, with holes between them.
-    async fn damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, remains: &[Segment]) -> Result<(), Error> {
+    /// Write the intact parts of a file, with holes between them, under a name that ends with [`DAMAGED_SUFFIX`].
+    async fn write_damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, intact: &[Segment]) -> Result<(), Error> {
         let DirectoryEntry { name, attributes, .. } = &found.entry;
         self.omitted.damaged.push(self.top.join(&path));
-        if remains.is_empty() || name.as_bytes().len() + DAMAGED_SUFFIX.len() > NAME_BYTES_MAX {
+        if intact.is_empty() || name.as_bytes().len() + DAMAGED_SUFFIX.len() > NAME_BYTES_MAX {
             return Ok(());
         }
-        let content = Content { size: attributes.size, segments: Some(remains.into()) };
+        let content = Content { size: attributes.size, segments: Some(intact.into()) };
         let new_path = [&path[..], DAMAGED_SUFFIX.as_bytes()].concat();
         self.writer.member(&member(new_path, attributes, &found.details, MemberKind::File(content.clone())))?;
-        self.content(attributes.ino, &content, &path).await?;
+        self.write_content(attributes.ino, &content, &path).await?;
         Ok(self.writer.pad()?)
     }
 
-    async fn content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
+    /// Read the data of a file in pieces, several at a time, and write the pieces in order.
+    async fn write_content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
         let source = self.source;
-        let pieces = content.blocks().into_iter().flat_map(|Segment { offset, length }| {
-            let starts = (offset..offset + length).step_by(PIECE_BYTES as usize);
-            starts.map(move |start| (start, (offset + length - start).min(PIECE_BYTES) as u32))
-        });
-        let read = |(offset, length)| {
+        let ranges = content.blocks().into_iter().flat_map(split_into_pieces);
+        let read = |Segment { offset, length }| {
             let source = source.clone();
-            in_task(async move { source.bytes(ino, offset, length).await })
+            in_task(async move { source.bytes(ino, offset, length as u32).await })
         };
-        let mut pieces = stream::iter(pieces).map(read).buffered(PIECES_AHEAD);
+        let mut pieces = stream::iter(ranges).map(read).buffered(PIECES_AHEAD);
         while let Some(piece) = pieces.next().await {
             let piece = piece.map_err(|failure| self.failed(path, failure))?;
             self.writer.write(&piece)?;
@@ -300,33 +330,33 @@ impl Walk<'_, '_> {
     }
 }
 
-/// Nobody polls a read ahead while an earlier file is written. It would miss its deadline, or keep its place at the
-/// connection, for which the reads of that file wait.
+/// Run a read in a task of its own. Otherwise nobody would poll a read ahead while an earlier file is written. That
+/// read would miss its deadline, or keep its place at the connection, for which the reads of the earlier file wait.
 pub(super) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
     AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
 }
 
-/// Read ahead what is needed to write this entry.
-async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<Prefetched, Failure>) {
-    let found = async {
-        let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
-        let target = match kind {
-            FileKind::Symlink => source.ask(ask::read_link(ino)).await?,
-            _ => Bytes::new(),
-        };
-        let remains = if kind == FileKind::File { source.remains(&entry.attributes).await? } else { None };
-        let content = match kind {
-            _ if remains.is_some() => None,
-            FileKind::File if size == 0 => Some(Bytes::new()),
-            FileKind::File if size <= SMALL_BYTES && allocated == size => {
-                Some(source.bytes(ino, 0, size as u32).await?)
-            }
-            _ => None,
-        };
-        Ok(Prefetched { entry: entry.clone(), details: source.ask(ask::details(ino)).await?, target, content, remains })
+fn split_into_pieces(segment: Segment) -> impl Iterator<Item = Segment> {
+    let offsets = (segment.offset..segment.end()).step_by(PIECE_BYTES as usize);
+    offsets.map(move |offset| Segment { offset, length: PIECE_BYTES.min(segment.end() - offset) })
+}
+
+/// Read what is needed to write this entry, except the content of a file that is large or has holes.
+async fn prefetch(source: &Source, entry: &DirectoryEntry) -> Result<Prefetched, Failure> {
+    let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
+    let target = match kind {
+        FileKind::Symlink => source.ask(ask::read_link(ino)).await?,
+        _ => Bytes::new(),
     };
-    let found = found.await;
-    (entry, found)
+    let intact_parts = if kind == FileKind::File { source.intact_parts(&entry.attributes).await? } else { None };
+    let content = match kind {
+        _ if intact_parts.is_some() => None,
+        FileKind::File if size == 0 => Some(Bytes::new()),
+        FileKind::File if size <= SMALL_BYTES && allocated == size => Some(source.bytes(ino, 0, size as u32).await?),
+        _ => None,
+    };
+    let details = source.ask(ask::details(ino)).await?;
+    Ok(Prefetched { entry: entry.clone(), details, target, content, intact_parts })
 }
 
 fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: MemberKind) -> Member {
@@ -335,6 +365,7 @@ fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: MemberKind
     Member { path, kind, mode, uid, gid, atime, mtime, xattrs }
 }
 
+/// The path of an entry of this directory. The top directory has the empty path.
 pub(super) fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
     let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
     [directory, slash, entry.name.as_bytes()].concat()

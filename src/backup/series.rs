@@ -24,14 +24,16 @@ const MARKER_TEXT: &str = "This directory has the nightly backups of keelfs. Kee
 const FULL: &str = "-full.tar.zst";
 const INCREMENT: &str = "-changes.tar.zst";
 
+/// The archives in a directory of nightly backups.
 pub struct Series {
     pub directory: PathBuf,
     /// Oldest first.
     pub archives: Vec<Archive>,
-    /// What interrupted backups have left.
+    /// The files that interrupted backups have left. Their names end with `.part`.
     pub unfinished: Vec<PathBuf>,
 }
 
+/// What the name of an archive says.
 #[derive(Clone)]
 pub struct Archive {
     pub path: PathBuf,
@@ -66,7 +68,8 @@ impl Series {
         let mut series = Series { directory: directory.into(), archives: Vec::new(), unfinished: Vec::new() };
         for entry in fs::read_dir(directory).map_err(unusable)? {
             let path = entry.map_err(unusable)?.path();
-            if path.extension().is_some_and(|end| end == "part") && Archive::parse(path.with_extension("")).is_some() {
+            let is_part = path.extension().is_some_and(|extension| extension == "part");
+            if is_part && Archive::parse(path.with_extension("")).is_some() {
                 series.unfinished.push(path);
             } else {
                 series.archives.extend(Archive::parse(path));
@@ -87,6 +90,7 @@ impl Series {
         !first.is_full || chain.windows(2).any(|pair| pair[1].number - pair[0].number > 1)
     }
 
+    /// Choose the name for a new archive.
     pub fn next_archive(&self, time: SystemTime, is_full: bool) -> Archive {
         let number = self.archives.last().map_or(1, |last| last.number.saturating_add(1));
         // Some file systems allow no colons.
@@ -101,55 +105,76 @@ impl Archive {
         self.path.file_name().unwrap_or_default().to_string_lossy().into()
     }
 
+    /// `None`: the file does not have the name of a nightly backup.
     fn parse(path: PathBuf) -> Option<Archive> {
         let name = path.file_name()?.to_str()?;
-        let (number, time) = name.strip_suffix(FULL).or(name.strip_suffix(INCREMENT))?.split_once('-')?;
-        let time = format!("{}:{}:{}", time.get(..13)?, time.get(13..15)?, time.get(15..)?);
-        let (number, time) = (number.parse().ok()?, humantime::parse_rfc3339(&time).ok()?);
+        let stem = name.strip_suffix(FULL).or(name.strip_suffix(INCREMENT))?;
+        let (digits, compact) = stem.split_once('-')?;
+        let number = digits.parse().ok()?;
+
+        // Put the colons back: `2026-12-31T030000Z` becomes `2026-12-31T03:00:00Z`.
+        let with_colons = format!("{}:{}:{}", compact.get(..13)?, compact.get(13..15)?, compact.get(15..)?);
+        let time = humantime::parse_rfc3339(&with_colons).ok()?;
         Some(Archive { number, time, is_full: name.ends_with(FULL), path })
     }
 }
 
-/// The archives that lead to the newest backup in a directory, or to this increment of it. `None`: the path is another
-/// file.
+/// The archives that a restore of this path needs, in order. The path is a directory of nightly backups, which stands
+/// for its newest backup, or an increment in such a directory. `None`: the path is any other file.
 pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
-    let (mut series, last) = match Archive::parse(path.into()) {
-        _ if path.is_dir() => (Series::open(path)?, u32::MAX),
-        Some(last) if !last.is_full && path.exists() && path.with_file_name(MARKER).exists() => {
-            (Series::open(&path.with_file_name("."))?, last.number)
+    let series = if path.is_dir() {
+        Series::open(path)?
+    } else {
+        let Some(increment) = Archive::parse(path.into()).filter(|archive| !archive.is_full) else { return Ok(None) };
+        let is_in_series = path.exists() && path.with_file_name(MARKER).exists();
+        if !is_in_series {
+            return Ok(None);
         }
-        _ => return Ok(None),
+        let mut series = Series::open(&path.with_file_name("."))?;
+        series.archives.retain(|archive| archive.number <= increment.number);
+        series
     };
-    series.archives.retain(|archive| archive.number <= last);
     let chain = series.chains().pop().ok_or_else(|| Error::other(format!("{} has no backup yet", path.display())))?;
     Ok(Some(chain.iter().map(|archive| archive.path.clone()).collect()))
 }
 
-/// Why this archive cannot follow the one before. `last` is `None` if it comes first. Archives of other programs have no
-/// start.
+/// Why an archive cannot be restored after the one before it. `None`: it can.
+///
+/// Each archive is given by its start, which is `None` if another program has written the archive. The outer option of
+/// `last` is `None` if no archive comes before.
 pub fn misplaced(last: Option<Option<&Start>>, next: Option<&Start>) -> Option<String> {
-    let increment = next.and_then(|next| Some((next, next.since?)));
-    match (last, increment) {
-        (None, None) => None,
-        (None, Some((_, since))) => Some(format!(
-            "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
-        )),
-        (Some(_), None) => {
-            Some("it is not an incremental backup, and --then needs one that was made with --since".into())
-        }
-        (Some(None), _) => Some("it is an incremental backup, and the archive before it is no backup".into()),
-        (Some(Some(last)), Some((next, _))) if last.cluster != next.cluster || last.path != next.path => Some(format!(
+    let since = next.and_then(|next| next.since);
+    let Some(last) = last else {
+        return since.map(|since| {
+            format!(
+                "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
+            )
+        });
+    };
+
+    // Any further archive must be an increment that continues the one before.
+    let (Some(next), Some(since)) = (next, since) else {
+        return Some("it is not an incremental backup, and --then needs one that was made with --since".into());
+    };
+    let Some(last) = last else {
+        return Some("it is an incremental backup, and the archive before it is no backup".into());
+    };
+    if last.cluster != next.cluster || last.path != next.path {
+        return Some(format!(
             "it is a backup of {} in cluster {}, and the one before is of {} in cluster {}",
             next.path, next.cluster, last.path, last.cluster
-        )),
-        (Some(Some(last)), Some((next, since))) if since > last.entry || next.entry < last.entry => Some(format!(
+        ));
+    }
+    if since > last.entry || next.entry < last.entry {
+        return Some(format!(
             "it has the changes from entry {since} to {}, and the archive before ends at entry {}",
             next.entry, last.entry
-        )),
-        _ => None,
+        ));
     }
+    None
 }
 
+/// Read which backup this file is.
 pub fn start_of(archive: &Path) -> Result<Start, String> {
     let file = File::open(archive).map_err(|why| plain(&why))?;
     Reader::open(Box::new(file))?.start.ok_or_else(|| "`keelfs backup` has not written it".into())

@@ -1,4 +1,7 @@
 //! What a backup reads: a cluster, or the disk of a stopped node.
+//!
+//! Both answer the same queries, so [`save`](super::save) need not know which one it reads. Only a disk can have a file
+//! of which parts are lost, because a cluster repairs such parts from its other nodes.
 
 use crate::archive::{SavedSchedule, Segment};
 use crate::client::{Client, TreePath};
@@ -20,10 +23,8 @@ const PAGE_ENTRIES: u32 = 1000;
 pub enum Source {
     /// The client answers as of a view or a snapshot.
     Cluster(Client),
-    Disk {
-        tree: Arc<StoredTree>,
-        root: Ino,
-    },
+    /// The state and the log of a stopped node. Paths begin at `root`.
+    Disk { tree: Arc<StoredTree>, root: Ino },
 }
 
 impl Source {
@@ -71,41 +72,56 @@ impl Source {
         if file.allocated == file.size {
             return Ok(None);
         }
-        let (mut segments, ino) = (Vec::new(), file.ino);
+        let mut segments = Vec::new();
         let mut at = 0;
-        while let Some(offset) = self.ask(ask::seek(ino, at, false)).await? {
-            at = self.ask(ask::seek(ino, offset, true)).await?.unwrap_or(file.size);
+        while let Some(offset) = self.next_data(file.ino, at).await? {
+            at = self.next_hole(file.ino, offset).await?.unwrap_or(file.size);
             segments.push(Segment { offset, length: at - offset });
         }
         Ok(Some(segments))
     }
 
-    /// The intact blocks of a damaged file. `None`: it is not damaged. A cluster has other copies of what is.
-    pub(super) async fn remains(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
+    /// The first offset with data, from this one on.
+    async fn next_data(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Failure> {
+        let seeks_hole = false;
+        self.ask(ask::seek(ino, offset, seeks_hole)).await
+    }
+
+    /// The first offset in a hole, from this one on.
+    async fn next_hole(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Failure> {
+        let seeks_hole = true;
+        self.ask(ask::seek(ino, offset, seeks_hole)).await
+    }
+
+    /// The intact blocks of a damaged file on a disk. `None`: the file is not damaged, or the source is a cluster.
+    pub(super) async fn intact_parts(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
         let Source::Disk { tree, .. } = self else { return Ok(None) };
         let is_intact = |offset, length: u64| tree.read(file.ino, offset, length as u32).is_ok();
-        let (mut intact, mut is_damaged) = (Vec::<Segment>::new(), false);
-        let mut at = 0;
-        while let Some(data) = self.ask(ask::seek(file.ino, at, false)).await? {
+        let mut intact = Vec::new();
+        let mut is_damaged = false;
+        let mut end = 0;
+        while let Some(data) = self.next_data(file.ino, end).await? {
             let start = data - data % BLOCK_BYTES;
-            at = file.size.min(start + PIECE_BYTES);
-            let step = if is_intact(start, PIECE_BYTES) { PIECE_BYTES } else { BLOCK_BYTES };
-            for offset in (start..at).step_by(step as usize) {
-                let length = step.min(at - offset);
-                if step == BLOCK_BYTES && !is_intact(offset, length) {
+            end = file.size.min(start + PIECE_BYTES);
+            if is_intact(start, PIECE_BYTES) {
+                append(&mut intact, start, end - start);
+                continue;
+            }
+
+            // Find the damage in this piece block by block.
+            for offset in (start..end).step_by(BLOCK_BYTES as usize) {
+                let length = BLOCK_BYTES.min(end - offset);
+                if is_intact(offset, length) {
+                    append(&mut intact, offset, length);
+                } else {
                     is_damaged = true;
-                    continue;
-                }
-                match intact.last_mut() {
-                    Some(last) if last.offset + last.length == offset => last.length += length,
-                    _ => intact.push(Segment { offset, length }),
                 }
             }
         }
         Ok(is_damaged.then_some(intact))
     }
 
-    /// The schedules of snapshots. Limited keys and earlier releases tell none.
+    /// The schedules of snapshots. The list is empty with a scoped certificate, and with nodes of earlier releases.
     pub async fn schedules(&self) -> Result<Vec<SavedSchedule>, Failure> {
         let schedules = match self.ask(ask::snapshot_settings()).await {
             Err(Failure::Refused(Refusal::NotPermitted | Refusal::Unsupported)) => Vec::new(),
@@ -117,5 +133,13 @@ impl Source {
             keep: schedule.keep,
         });
         Ok(saved.collect())
+    }
+}
+
+/// Add a range after these segments, and join it with the last one if they touch.
+fn append(segments: &mut Vec<Segment>, offset: u64, length: u64) {
+    match segments.last_mut() {
+        Some(last) if last.end() == offset => last.length += length,
+        _ => segments.push(Segment { offset, length }),
     }
 }

@@ -1,4 +1,4 @@
-//! Reads archives as a restore would, without a cluster.
+//! Checks whether archives can be restored. It reads them to their end as a restore would, but needs no cluster.
 
 use super::series::{Archive, failed, misplaced};
 use crate::archive::{Item, Reader, Start};
@@ -14,14 +14,15 @@ pub type Progress<'a> = &'a mut dyn FnMut(u64, u64);
 /// The result for one archive.
 pub struct Verdict {
     pub path: PathBuf,
-    /// `None`: it can be restored.
+    /// Why the archive cannot be restored. `None`: it can.
     pub error: Option<String>,
     pub members: u64,
     /// `None`: another program has written the archive, or it cannot be read.
     pub start: Option<Start>,
 }
 
-/// An increment is useless unless all archives before it are intact.
+/// Verify each archive of a chain. An increment fails too if it does not continue the archive before it, or if that
+/// archive fails.
 pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
     let mut verdicts: Vec<Verdict> = Vec::new();
     for archive in chain {
@@ -37,24 +38,30 @@ pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
     Ok(verdicts)
 }
 
+/// Fail with the first error in a chain.
 pub(super) fn check_chain(chain: &[Archive], progress: Progress) -> Result<(), String> {
-    let verdicts = of_chain(chain, progress);
-    verdicts.and_then(|verdicts| verdicts.iter().try_for_each(check_intact)).map_err(|why| why.to_string())
+    for verdict in of_chain(chain, progress).map_err(|why| why.to_string())? {
+        check_intact(&verdict).map_err(|why| why.to_string())?;
+    }
+    Ok(())
 }
 
+/// Fail if the verdict has an error.
 pub fn check_intact(Verdict { path, error, .. }: &Verdict) -> Result {
     let Some(why) = error else { return Ok(()) };
     Err(Error::new(ErrorKind::Damaged, format!("cannot verify {}: {why}", path.display())))
 }
 
-/// Fails only if the file cannot be opened.
+/// Verify one archive. This fails only if the file cannot be opened; other errors are in the verdict.
 pub fn of_file(path: &Path, progress: Progress) -> Result<Verdict> {
     let file = File::open(path).map_err(|why| failed("read", path, &why))?;
-    // What was just written would come from the page cache. If this fails, it does.
+    // A new archive would be read from the page cache, and not from the disk. If its pages cannot be dropped, they are
+    // used.
     let _ = fadvise(&file, 0, None, Advice::DontNeed);
     Ok(of_stream(path, Box::new(file), progress))
 }
 
+/// Verify one archive that may come from a pipe. `path` only names it in the verdict.
 pub fn of_stream(path: &Path, input: Box<dyn Read + Send>, progress: Progress) -> Verdict {
     let mut verdict = Verdict { path: path.into(), error: None, members: 0, start: None };
     verdict.error = read(input, &mut verdict, progress).err();

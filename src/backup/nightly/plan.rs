@@ -10,23 +10,29 @@ pub const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 /// The flags of `keelfs nightly on`.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
+    /// Where the archives are.
     pub directory: PathBuf,
+    /// How many chains are kept.
     pub keep: u32,
+    /// How many increments follow each full backup.
     pub increments: u32,
+    /// The interval between two backups.
     pub every_seconds: u64,
 }
 
 impl Plan {
     pub(crate) const INCREMENTS_MAX: u32 = 500;
 
-    /// `--increments 0` stays, because its user relies on archives that are complete by themselves.
+    /// These settings with as many increments as possible, for postponing a full backup. `--increments 0` stays,
+    /// because its user relies on archives that are complete by themselves.
     pub(crate) fn with_longest_chains(&self) -> Plan {
         let increments = if self.increments == 0 { 0 } else { Plan::INCREMENTS_MAX };
         Plan { directory: self.directory.clone(), increments, ..*self }
     }
 }
 
-/// Whether a backup of this time is neither overdue, nor far in the future.
+/// Whether a backup of this time is neither overdue, nor far in the future. It is overdue after one and a half
+/// intervals.
 pub fn is_on_time(time: SystemTime, every_seconds: u64, now: SystemTime) -> bool {
     match now.duration_since(time) {
         Ok(age) => age <= Duration::from_secs(every_seconds).saturating_mul(3) / 2,

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-/// Stored as JSON. A new field needs a default.
+/// The state of one machine's nightly backup. It is stored as JSON, so a new field needs a default.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NightlyRecord {
     pub directory: PathBuf,
@@ -27,13 +27,15 @@ pub struct NightlyRecord {
     pub newest: Option<SystemTime>,
     /// The name of the last archive that the machine has made.
     pub made: Option<String>,
+    /// Whether the machine's last run has failed.
     pub has_failed: bool,
 }
 
-/// By the name of the machine.
+/// The records of all machines, by the name of the machine.
 pub struct Records(pub BTreeMap<String, NightlyRecord>);
 
 impl Records {
+    /// The records among the extended attributes of the root. Invalid ones are ignored.
     pub fn parse(xattrs: &[(Bytes, Bytes)]) -> Records {
         let records = xattrs.iter().filter_map(|(name, value)| {
             let machine = machine_name(str::from_utf8(name).ok()?.strip_prefix(PREFIX)?);
@@ -46,11 +48,13 @@ impl Records {
         Ok(Records::parse(&client.ask(ask::details(Ino::ROOT)).await?.xattrs))
     }
 
-    /// Machines with the same directory stand in for each other.
+    /// Whether the newest backup in this record's directory is not on time. Machines with the same directory stand in
+    /// for each other, so their backups count too, unless their times are far in the future.
     pub fn is_overdue(&self, record: &NightlyRecord, now: SystemTime) -> bool {
         let partners = self.0.values().filter(|other| other.directory == record.directory);
         let newest = partners.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
-        !is_on_time(newest.or(record.newest).unwrap_or(record.since), record.every_seconds, now)
+        let reference = newest.or(record.newest).unwrap_or(record.since);
+        !is_on_time(reference, record.every_seconds, now)
     }
 }
 
@@ -61,7 +65,8 @@ pub async fn update(
     plan: &Plan,
     change: impl FnOnce(&mut NightlyRecord),
 ) -> Result<(), Failure> {
-    let old = Records::load(client).await?.0.remove(machine).filter(|old| old.directory == plan.directory);
+    let Records(mut records) = Records::load(client).await?;
+    let old = records.remove(machine).filter(|old| old.directory == plan.directory);
     let mut record = old.unwrap_or_else(|| NightlyRecord::new(plan, SystemTime::now()));
     record.every_seconds = plan.every_seconds;
     change(&mut record);
@@ -95,6 +100,7 @@ impl NightlyRecord {
     }
 }
 
+/// Whether the extended attribute with this name is a record.
 pub fn is_record(attribute: &[u8]) -> bool {
     attribute.starts_with(PREFIX.as_bytes())
 }

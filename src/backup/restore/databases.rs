@@ -1,8 +1,11 @@
 //! Finds the databases that a replacement would damage.
 //!
-//! A database opens its files by name, so it writes its cached pages into the restored files, at the latest when it
-//! shuts down. Open files do not show it: an idle PostgreSQL has none. So this module looks for what keeps a second
-//! server out of the directory: a lock, or a pid file. That works with limited keys, and with mounts of all releases.
+//! Suppose that a restore replaces the directory of a running PostgreSQL. The server opens its files by name, so it
+//! writes its cached pages into the restored files, at the latest when it shuts down.
+//!
+//! Open files do not reveal such a server: an idle PostgreSQL has none. So this module looks for what keeps a second
+//! server out of the directory: a lock, or a pid file. That works with scoped certificates, and with mounts of all
+//! releases.
 
 use super::journals::SUFFIXES;
 use crate::client::{Client, Error, Result, TreePath};
@@ -30,25 +33,27 @@ const UNLOCKED_NAMES: [&str; 3] = ["wal", "appendonlydir", "dump.rdb"];
 /// A server only reads such files of its directory.
 const SETTINGS_ENDINGS: [&str; 2] = [".conf", ".cnf"];
 
+/// Entries of one directory, by name.
 type Entries = BTreeMap<Vec<u8>, Attributes>;
 
 /// The databases in a target, and around it.
 #[derive(Default)]
 pub struct Databases {
-    /// For each that runs, how that shows.
+    /// For each database that runs, a sentence that says how that shows.
     pub running: Vec<String>,
-    /// The directories of those that may or may not run.
+    /// The directories of the databases that may or may not run.
     pub doubtful: Vec<TreePath>,
 }
 
 impl Databases {
-    /// Lists all directories of the target.
+    /// Find the databases in and above the target. This lists all directories below the target.
     pub async fn at(client: &Client, target: &TreePath) -> Result<Databases> {
         let mut databases = Databases::default();
         let failed = |failure| Error::call("look for databases in", target, &failure);
         let Some(top) = client.find(target).await.map_err(failed)? else { return Ok(databases) };
         databases.look_above(client, target).await.map_err(failed)?;
-        // Further up, a mere name would make every restore doubtful.
+        // A doubtful database counts only in the target's own directory. Further up, a mere name such as `wal` would
+        // make every restore doubtful.
         let parent = target.split().map(|(parent, _)| parent);
         databases.doubtful.retain(|directory| Some(directory) == parent.as_ref());
         if top.kind == FileKind::Directory {
@@ -71,32 +76,29 @@ impl Databases {
         Err(Error::other(why).during("restore", target))
     }
 
-    /// The target may be a part of a database.
+    /// Examine each directory above the target, because the target may be a part of a database. These directories are
+    /// not listed: only the names that would show a database are looked up.
     async fn look_above(&mut self, client: &Client, target: &TreePath) -> Result<(), Failure> {
         if SETTINGS_ENDINGS.iter().any(|ending| target.as_bytes().ends_with(ending.as_bytes())) {
             return Ok(());
         }
-        let Some((_, own)) = target.split() else { return Ok(()) };
-        let mut names = vec![own.to_vec()];
-        names.extend(SUFFIXES.map(|suffix| [own, suffix.as_bytes()].concat()));
+        let Some((_, own_name)) = target.split() else { return Ok(()) };
+
+        // In the target's own directory, the target itself and its journals are looked up too.
+        let mut names = vec![own_name.to_vec()];
+        names.extend(SUFFIXES.map(|suffix| [own_name, suffix.as_bytes()].concat()));
         let mut at = target.clone();
         while let Some((directory, _)) = at.split() {
-            names.extend(LOCK_FILES.as_flattened().iter().chain([&PID_FILE]).map(|name| name.as_bytes().to_vec()));
-            let mut entries = Entries::new();
-            for name in names.drain(..) {
-                match client.resolve(&directory.join(&name)).await {
-                    Ok(found) => entries.extend([(name, found)]),
-                    // Also if the name is too long.
-                    Err(Failure::Refused(_)) => {}
-                    Err(failure) => return Err(failure),
-                }
-            }
+            names.extend(LOCK_FILES.as_flattened().iter().map(|name| name.as_bytes().to_vec()));
+            names.push(PID_FILE.as_bytes().to_vec());
+            let entries = look_up(client, &directory, std::mem::take(&mut names)).await?;
             self.examine(client, &directory, &entries).await?;
             at = directory;
         }
         Ok(())
     }
 
+    /// Examine the directory `top` and all below it, except the hidden directories of restores.
     async fn look_below(&mut self, client: &Client, target: &TreePath, top: Ino) -> Result<(), Failure> {
         let mut left = vec![(target.clone(), top)];
         while let Some((directory, ino)) = left.pop() {
@@ -117,14 +119,18 @@ impl Databases {
         Ok(())
     }
 
+    /// Add the database of this directory, if these entries show one.
     async fn examine(&mut self, client: &Client, directory: &TreePath, entries: &Entries) -> Result<(), Failure> {
         for (name, file) in entries {
-            if file.kind == FileKind::File && is_locked_by_database(name, entries) && has_lock(client, file.ino).await?
-            {
+            if file.kind != FileKind::File || !is_locked_by_database(name, entries) {
+                continue;
+            }
+            if has_lock(client, file.ino).await? {
                 self.running.push(format!("a program has locked the database file {}", directory.join(name)));
                 return Ok(());
             }
         }
+
         let pid_file = entries.get(PID_FILE.as_bytes());
         // A restored pid file keeps its old modification time. A server that starts creates the file again.
         if pid_file.is_some_and(|file| file.mtime >= file.btime) {
@@ -137,6 +143,22 @@ impl Databases {
     }
 }
 
+/// The entries that a directory has among these names.
+async fn look_up(client: &Client, directory: &TreePath, names: Vec<Vec<u8>>) -> Result<Entries, Failure> {
+    let mut entries = Entries::new();
+    for name in names {
+        match client.resolve(&directory.join(&name)).await {
+            Ok(found) => {
+                entries.insert(name, found);
+            }
+            // The name is missing, or too long to exist.
+            Err(Failure::Refused(_)) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(entries)
+}
+
 /// Whether a lock on this entry would be that of a database.
 fn is_locked_by_database(name: &[u8], entries: &Entries) -> bool {
     let has_journal = SUFFIXES.iter().any(|suffix| entries.contains_key(&[name, suffix.as_bytes()].concat()));
@@ -145,6 +167,7 @@ fn is_locked_by_database(name: &[u8], entries: &Entries) -> bool {
     has_journal || is_lock_file || LOCKED_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
 }
 
+/// Whether any program has a lock on the file, with `fcntl` or with `flock`.
 async fn has_lock(client: &Client, file: Ino) -> Result<bool, Failure> {
     let whole = LockRange { start: 0, end: u64::MAX };
     for owner in [LockOwner::Posix(0), LockOwner::Flock(0)] {

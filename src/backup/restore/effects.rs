@@ -1,4 +1,7 @@
-//! Compares a tree of a snapshot with a live one, path by path.
+//! Compares a tree that is to be restored with the live tree, path by path.
+//!
+//! `--dry-run` prints the resulting [effects](Effect). For example, a file that was deleted after the snapshot would
+//! appear, one that was edited would change, and one that was created would disappear.
 
 use crate::backup::save::join;
 use crate::client::{Client, Result, TreePath};
@@ -6,14 +9,15 @@ use crate::fs::{Attributes, FileKind, Refusal};
 use crate::proxy::Failure;
 use std::collections::{BTreeMap, HashMap};
 
-/// By the path from the top, which is empty for the top itself. So each directory comes before its entries.
+/// A value for each name of a tree, by its path from the top: `a/b`. The top itself has the empty path. So each
+/// directory comes before its entries.
 pub type PathMap<T> = BTreeMap<Vec<u8>, T>;
 
 /// What a restore does at one path.
 pub struct Effect {
     pub path: TreePath,
     pub kind: EffectKind,
-    /// What is there afterwards; of what disappears, before.
+    /// The kind of the file after the restore, or for a file that disappears, before the restore.
     pub file: FileKind,
 }
 
@@ -24,32 +28,47 @@ pub enum EffectKind {
     Disappear,
 }
 
-/// Tells the files that programs have changed since a snapshot from those that are only copies by now.
+/// A name in the tree that is to be restored.
+pub struct RestoredName {
+    pub kind: FileKind,
+    /// The live tree has an equal file at this path.
+    pub is_unchanged: bool,
+}
+
+/// Finds out whether a file of a snapshot equals the live file at its path.
+///
+/// Inode numbers do not suffice for that, because an earlier restore may have put an equal copy there. So a node
+/// computes a fingerprint for each inode that differs between the two trees, which is the same for a file and its copy.
 #[derive(Default)]
 pub struct ChangeDetector {
-    /// By path, and by whether it is in the live tree.
-    fingerprints: HashMap<(Vec<u8>, bool), u128>,
+    old_fingerprints: HashMap<Vec<u8>, u128>,
+    live_fingerprints: HashMap<Vec<u8>, u128>,
 }
 
 impl ChangeDetector {
-    /// `old` is in a snapshot. The work grows with all changes of the cluster since then.
+    /// Compare the tree at `old`, which is in a snapshot, with that at `live`. The work grows with all changes of the
+    /// cluster since the snapshot.
     pub async fn of(client: &Client, old: &Attributes, live: Option<&Attributes>) -> Result<ChangeDetector> {
-        let Some(live) = live else { return Ok(ChangeDetector::default()) };
-        let mut fingerprints = HashMap::new();
+        let mut detector = ChangeDetector::default();
+        let Some(live) = live else { return Ok(detector) };
         for name in client.differing(old.ino, live.ino).await? {
             let path = name.path.strip_prefix(b"/").unwrap_or_default();
-            fingerprints.insert((path.to_vec(), name.is_new), name.fingerprint);
+            let fingerprints =
+                if name.is_new { &mut detector.live_fingerprints } else { &mut detector.old_fingerprints };
+            fingerprints.insert(path.to_vec(), name.fingerprint);
         }
-        Ok(ChangeDetector { fingerprints })
+        Ok(detector)
     }
 
     pub fn is_unchanged(&self, path: &[u8], old: &Attributes, live: &Attributes) -> bool {
-        let [before, now] = [false, true].map(|is_live| self.fingerprints.get(&(path.to_vec(), is_live)));
-        (old.ino.live() == live.ino && old.change == live.change) || (before.is_some() && before == now)
+        let is_untouched = old.ino.live() == live.ino && old.change == live.change;
+        let old_fingerprint = self.old_fingerprints.get(path);
+        let is_equal_copy = old_fingerprint.is_some() && old_fingerprint == self.live_fingerprints.get(path);
+        is_untouched || is_equal_copy
     }
 }
 
-/// All names at and below an inode. `None` has none.
+/// All names at and below the inode `top`. Without a top, the result is empty.
 pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<Attributes>, Failure> {
     let mut left: Vec<_> = top.map(|top| (Vec::new(), top)).into_iter().collect();
     let mut tree = PathMap::new();
@@ -72,16 +91,15 @@ pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
     (!path.is_empty()).then(|| &path[..end])
 }
 
-/// The effects of replacing the live tree at `top`, sorted by path. `restored` has for each path the kind of its file,
-/// and whether an equal file is there now.
-pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &PathMap<(FileKind, bool)>) -> Vec<Effect> {
+/// The effects of replacing the live tree at `top` with the restored one, sorted by path.
+pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &PathMap<RestoredName>) -> Vec<Effect> {
     let mut effects = PathMap::new();
     for (path, found) in live.iter().filter(|(path, _)| !restored.contains_key(*path)) {
-        effects.insert(path.clone(), (EffectKind::Disappear, found.kind));
+        effects.insert(path.clone(), Effect { path: top.join(path), kind: EffectKind::Disappear, file: found.kind });
     }
-    for (path, (file, _)) in restored.iter().filter(|(_, (_, is_unchanged))| !is_unchanged) {
+    for (path, name) in restored.iter().filter(|(_, name)| !name.is_unchanged) {
         let kind = if live.contains_key(path) { EffectKind::Change } else { EffectKind::Appear };
-        effects.insert(path.clone(), (kind, *file));
+        effects.insert(path.clone(), Effect { path: top.join(path), kind, file: name.kind });
     }
-    effects.into_iter().map(|(path, (kind, file))| Effect { path: top.join(&path), kind, file }).collect()
+    effects.into_values().collect()
 }

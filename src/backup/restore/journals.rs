@@ -1,7 +1,11 @@
-//! Recognizes the journals of databases by their names.
+//! Keeps a restore from mixing a database and a journal of different ages. Journals are recognized by their names.
 //!
-//! A database applies the journal that it finds. If one of the two is older than the other, commits are lost or pages
-//! are mixed, and no error tells.
+//! For example, a snapshot has `app.db` and `app.db-wal`. SQLite has since merged that journal into the database, and
+//! deleted it. If a restore of the missing files brought the journal back, SQLite would apply it to the newer database.
+//! Whichever of the two is older, commits are lost or pages are mixed, and no error tells.
+//!
+//! Some databases are one file, with the journal beside it. Others are a directory, in which the journal has a fixed
+//! name, such as PostgreSQL's `pg_wal`.
 
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind, LogIndex};
@@ -22,9 +26,10 @@ pub enum JournalNames {
     Certain,
 }
 
-/// Looks at one tree.
+/// Looks for databases and journals in one tree, and caches what it has looked up.
 pub struct Journals<'a> {
     client: &'a Client,
+    /// What is at each path that is known so far. `None`: nothing is there.
     found: HashMap<Vec<u8>, Option<Attributes>>,
     /// A directory of which `found` has all names, at any depth.
     listed: Option<TreePath>,
@@ -35,7 +40,7 @@ impl<'a> Journals<'a> {
         Journals { client, found: HashMap::new(), listed: None }
     }
 
-    /// The same without requests about the paths below `top`, which are all given.
+    /// As [`Journals::new`], for a caller that has listed all `names` below `top`. These paths then need no requests.
     pub fn knowing<'t>(
         client: &'a Client,
         top: &TreePath,
@@ -45,13 +50,14 @@ impl<'a> Journals<'a> {
         Journals { client, found, listed: Some(top.clone()) }
     }
 
-    /// This file will be at this path.
+    /// Assume from now on that this file is at this path.
     pub fn assume(&mut self, path: &TreePath, file: Attributes) {
         self.found.insert(path.as_bytes().into(), Some(file));
     }
 
-    /// Why a regular file from the entry `since` must not be put at this path: it is the journal of a database in one
-    /// file, or such a database.
+    /// Why a regular file that was saved at the log entry `since` must not be put at this path. Either it is the
+    /// journal of an existing database in one file, or it is such a database, and a newer journal exists. `None`: it
+    /// may be put there.
     pub async fn conflict_of_file(&mut self, path: &TreePath, since: LogIndex) -> Result<Option<String>, Failure> {
         let Some((directory, name)) = path.split() else { return Ok(None) };
         let databases =
@@ -76,7 +82,8 @@ impl<'a> Journals<'a> {
         Ok(None)
     }
 
-    /// Why nothing old must be put at this path: it is in the journal of a database that has a directory.
+    /// Why nothing old must be put at this path: it is, or lies in, the journal of an existing database that is a
+    /// directory. `None`: there is no such database.
     pub async fn conflict_of_directory(
         &mut self,
         path: &TreePath,
@@ -84,19 +91,23 @@ impl<'a> Journals<'a> {
     ) -> Result<Option<String>, Failure> {
         let mut at = path.clone();
         while let Some((directory, name)) = at.split() {
-            if let Some(marker) = str::from_utf8(name).ok().and_then(marker_beside)
-                && (names == JournalNames::All || marker.as_bytes() != name)
-                && self.find(&directory.join(marker.as_bytes())).await?.is_some()
-            {
-                return Ok(Some(format!(
-                    "it belongs to the journal of the database in {directory}, which still exists"
-                )));
+            let marker = str::from_utf8(name).ok().and_then(marker_beside);
+            // A name that is its own marker is not certain to be a journal.
+            let marker = marker.filter(|marker| names == JournalNames::All || marker.as_bytes() != name);
+            if let Some(marker) = marker {
+                let has_database = self.find(&directory.join(marker.as_bytes())).await?.is_some();
+                if has_database {
+                    return Ok(Some(format!(
+                        "it belongs to the journal of the database in {directory}, which still exists"
+                    )));
+                }
             }
             at = directory;
         }
         Ok(None)
     }
 
+    /// The regular file at this path, if there is one.
     async fn file(&mut self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
         Ok(self.find(path).await?.filter(|found| found.kind == FileKind::File))
     }
@@ -108,7 +119,7 @@ impl<'a> Journals<'a> {
             return Ok(known.flatten());
         }
         let found = match self.client.resolve(path).await {
-            // Also if the name is too long.
+            // The name is missing, or too long to exist.
             Err(Failure::Refused(_)) => None,
             found => Some(found?),
         };
@@ -117,7 +128,8 @@ impl<'a> Journals<'a> {
     }
 }
 
-/// If this is the name of a journal: the name beside it that shows its database.
+/// If this is the name of a journal, returns its *marker*: the name in the same directory that shows that the database
+/// exists.
 fn marker_beside(name: &str) -> Option<&str> {
     let is_numbered_log = name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok());
     match name {

@@ -1,13 +1,18 @@
-//! The names that archives leave after their increments, links and duplicates, without any file's data.
+//! Computes in memory which names the restore of some archives would create, without any file's data.
+//!
+//! The list of members does not tell that. A later member replaces an earlier one with the same path, and a directory
+//! in an increment deletes the entries that it does not list. For example, a full backup has `d/a` and `d/b`, and the
+//! increment lists only `a` for `d`. The tree then has `d` and `d/a`.
 
 use super::effects::{PathMap, parent_of};
 use super::tasks::Failed;
 use crate::archive::{ListedName, MemberKind};
 use std::collections::HashSet;
 
-/// Has a `T` for each member. Hard links share the `T` of their file.
+/// The names after the members so far, each with a value that the caller has given for its member. A hard link gets the
+/// value of its file.
 pub struct MemberTree<T> {
-    /// `None`: a directory that no member describes.
+    /// The value is `None` for a directory that no member describes, but that has members below it.
     pub names: PathMap<Option<T>>,
 }
 
@@ -18,18 +23,23 @@ impl<T> Default for MemberTree<T> {
 }
 
 impl<T: Clone> MemberTree<T> {
+    /// Apply the next member. Fails if it is a link to a file that is not in the tree.
     pub fn add(&mut self, path: Vec<u8>, kind: &MemberKind, value: T) -> Result<(), Failed> {
+        // Add the directories above the member, as far as they are missing.
         for parent in std::iter::successors(parent_of(&path), |path| parent_of(path)) {
             if self.names.contains_key(parent) {
                 break;
             }
             self.names.insert(parent.into(), None);
         }
+
+        // Remove what the member deletes below its path. Anything but a directory deletes all of that.
         match kind {
             MemberKind::Directory { names: None } => {}
             MemberKind::Directory { names: Some(names) } => self.keep_only(&path, names),
             _ => self.keep_only(&path, &[]),
         }
+
         let value = match kind {
             MemberKind::Link { to } => self.names.get(to).cloned().flatten().ok_or_else(|| Failed::link(&path, to))?,
             _ => value,
@@ -41,14 +51,15 @@ impl<T: Clone> MemberTree<T> {
     /// All names below a directory, by their paths from there.
     pub fn below(&self, directory: &[u8]) -> impl Iterator<Item = (&[u8], &Option<T>)> {
         let prefix = prefix_of(directory);
+        // The paths with this prefix are adjacent in the map. The empty path is the top, which is not below itself.
         let later = self.names.range(prefix.clone()..).filter(|(path, _)| !path.is_empty());
         later.map_while(move |(path, value)| Some((path.strip_prefix(&prefix[..])?, value)))
     }
 
-    /// Remove the other entries of a directory, with all below them.
+    /// Remove the entries of a directory that are not among `names`, with all below them.
     fn keep_only(&mut self, directory: &[u8], names: &[ListedName]) {
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
-        let is_kept = |path: &[u8]| path.split(|byte| *byte == b'/').take(1).any(|name| kept.contains(name));
+        let is_kept = |path: &[u8]| kept.contains(first_name(path));
         let prefix = prefix_of(directory);
         let others = self.below(directory).filter(|(path, _)| !is_kept(path));
         let deleted: Vec<_> = others.map(|(path, _)| [&prefix[..], path].concat()).collect();
@@ -58,6 +69,11 @@ impl<T: Clone> MemberTree<T> {
     }
 }
 
+fn first_name(path: &[u8]) -> &[u8] {
+    path.split(|byte| *byte == b'/').next().unwrap_or_default()
+}
+
+/// How the paths below this directory begin.
 fn prefix_of(directory: &[u8]) -> Vec<u8> {
     if directory.is_empty() { Vec::new() } else { [directory, b"/"].concat() }
 }

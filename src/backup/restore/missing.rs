@@ -1,4 +1,11 @@
-//! Chooses the names of a snapshot that come back if only the missing ones are wanted.
+//! Chooses the names of a snapshot that a restore with `--missing` brings back.
+//!
+//! For example, a user has deleted `photos/a.jpg` after the snapshot, and has edited `photos/b.jpg`. Then `a.jpg` comes
+//! back, and `b.jpg` stays as it is. There are three special cases:
+//!
+//! * A name whose directory has become a file cannot come back.
+//! * A name that would [damage a database](super::journals) is left out.
+//! * A hard link whose file still exists under another name becomes a link to that file again, and not a copy.
 
 use super::effects::{ChangeDetector, PathMap, list, parent_of};
 use super::journals::{JournalNames, Journals};
@@ -7,14 +14,16 @@ use crate::fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use crate::proxy::{Failure, ask};
 use std::collections::HashMap;
 
+/// What a restore of the missing names does.
 #[derive(Default)]
 pub struct Missing {
+    /// The names that come back, with their inodes in the snapshot.
     pub restored: PathMap<Attributes>,
     /// Missing names that would damage a database, and why.
     pub left_out: Vec<(TreePath, String)>,
     /// Something comes back, and the target has also changed in other ways.
     pub is_mixed: bool,
-    /// The live file that gets the names of a file of the snapshot, because it still has another hard link of it.
+    /// For a file of the snapshot that has hard links: the live file that its missing names are linked to.
     pub links: HashMap<Ino, Ino>,
 }
 
@@ -22,23 +31,23 @@ pub struct Missing {
 pub struct Target<'a> {
     pub client: &'a Client,
     pub path: &'a TreePath,
+    /// What is at the path now.
     pub found: Option<Attributes>,
-    /// The entry of the snapshot, if the names return to the same path. Otherwise they are an unrelated copy.
+    /// The log entry of the snapshot, if the names return to their former path. `None`: they are an unrelated copy.
     pub since: Option<LogIndex>,
 }
 
 impl Missing {
-    /// `old` is the tree in the snapshot.
+    /// Compare the tree `old` of a snapshot with the target.
     pub async fn of(old: &PathMap<Attributes>, target: Target<'_>) -> Result<Missing> {
-        let Target { client, path: top, found, since } = target;
-        let live = list(client, found).await?;
+        let Target { client, path: top, found: live_top, since } = target;
+        let live = list(client, live_top).await?;
         let mut journals = Journals::knowing(client, top, live.iter());
+
+        // Choose the names. A directory comes before its entries, so it is known by then whether it comes back.
         let mut missing = Missing::default();
         for (path, source) in old.iter().filter(|(path, _)| !live.contains_key(*path)) {
-            let is_directory = |path| {
-                live.get(path).or(missing.restored.get(path)).map(|found| found.kind) == Some(FileKind::Directory)
-            };
-            if !parent_of(path).is_none_or(is_directory) {
+            if !missing.has_directory_for(path, &live) {
                 continue;
             }
             let whole = top.join(path);
@@ -53,8 +62,13 @@ impl Missing {
                 }
             }
         }
-        let Some(old_top) = old.get(&b""[..]).filter(|_| !missing.restored.is_empty()) else { return Ok(missing) };
-        let detector = ChangeDetector::of(client, old_top, found.as_ref()).await?;
+        if missing.restored.is_empty() {
+            return Ok(missing);
+        }
+
+        // Compare the names that stay with the snapshot. An unchanged file can get its missing hard links back.
+        let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
+        let detector = ChangeDetector::of(client, old_top, live_top.as_ref()).await?;
         for (path, found) in &live {
             match old.get(path).filter(|source| detector.is_unchanged(path, source, found)) {
                 Some(source) if has_links(source) && since.is_some() => {
@@ -64,16 +78,28 @@ impl Missing {
                 None => missing.is_mixed = true,
             }
         }
+
         if let Some(since) = since {
-            let newer = missing.find_originals(client, since).await?;
-            missing.keep_journals_from(&newer, journals, top, since).await?;
+            let newer = missing.link_to_originals(client, since).await?;
+            missing.leave_out_conflicts_with(&newer, journals, top, since).await?;
         }
         Ok(missing)
     }
 
-    /// The other names of a file may be outside the target. Returns the live files that have changed since the snapshot,
-    /// by their inodes in the snapshot.
-    async fn find_originals(&mut self, client: &Client, since: LogIndex) -> Result<HashMap<Ino, Attributes>, Failure> {
+    /// Whether the parent of this path is a directory after the restore. The top has no parent, and needs none.
+    fn has_directory_for(&self, path: &[u8], live: &PathMap<Attributes>) -> bool {
+        let Some(parent) = parent_of(path) else { return true };
+        let found = live.get(parent).or(self.restored.get(parent));
+        found.is_some_and(|found| found.kind == FileKind::Directory)
+    }
+
+    /// Add to `links` the restored files whose own inode still has a name, which may be outside the target. Returns
+    /// those of these live files that have changed since the snapshot, by their inodes in the snapshot.
+    async fn link_to_originals(
+        &mut self,
+        client: &Client,
+        since: LogIndex,
+    ) -> Result<HashMap<Ino, Attributes>, Failure> {
         let mut newer = HashMap::new();
         for source in self.restored.values().filter(|source| has_links(source)) {
             if self.links.contains_key(&source.ino) {
@@ -82,7 +108,9 @@ impl Missing {
             match client.ask(ask::attributes(source.ino.live())).await {
                 Ok(original) if original.nlink > 0 => {
                     self.links.insert(source.ino, original.ino);
-                    newer.extend((original.version > since).then_some((source.ino, original)));
+                    if original.version > since {
+                        newer.insert(source.ino, original);
+                    }
                 }
                 Ok(_) | Err(Failure::Refused(Refusal::NoSuchInode | Refusal::NotPermitted)) => {}
                 Err(failure) => return Err(failure),
@@ -91,8 +119,9 @@ impl Missing {
         Ok(newer)
     }
 
-    /// A database that comes back as a link to a newer file still exists, and so does such a journal.
-    async fn keep_journals_from(
+    /// A name that comes back as a link to a `newer` file does not have the old content. If that file is a database or
+    /// a journal, an old copy of its counterpart must not come back beside it. So check the copies again.
+    async fn leave_out_conflicts_with(
         &mut self,
         newer: &HashMap<Ino, Attributes>,
         mut journals: Journals<'_>,
@@ -103,6 +132,7 @@ impl Missing {
             return Ok(());
         }
         self.is_mixed |= self.restored.len() > 1;
+
         let mut copies = Vec::new();
         for (path, source) in self.restored.iter().filter(|(_, source)| source.kind == FileKind::File) {
             match newer.get(&source.ino) {
@@ -123,16 +153,21 @@ impl Missing {
     pub async fn full_quota(&self, client: &Client, top: &TreePath) -> Option<TreePath> {
         let mut after = Ino(0);
         loop {
-            let quotas = client.ask(ask::quotas(Ino::ROOT, after, u32::MAX)).await.ok()?;
-            after = quotas.last()?.ino;
-            for quota in quotas {
-                let Ok(directory) = TreePath::new(&quota.path) else { continue };
-                let below = self.restored.iter().filter(|(path, _)| top.join(path).as_ref().starts_with(&directory));
-                let (files, bytes) =
-                    below.fold((0, 0), |(files, bytes), (_, file)| (files + 1, bytes + file.allocated));
-                let exceeds =
-                    |limit: Option<u64>, used, more| more > 0 && limit.is_some_and(|limit| used + more > limit);
-                if exceeds(quota.quota.files, quota.files, files) || exceeds(quota.quota.bytes, quota.bytes, bytes) {
+            let page = client.ask(ask::quotas(Ino::ROOT, after, u32::MAX)).await.ok()?;
+            after = page.last()?.ino;
+            for usage in page {
+                let Ok(directory) = TreePath::new(&usage.path) else { continue };
+                let mut added_files = 0;
+                let mut added_bytes = 0;
+                for (path, file) in &self.restored {
+                    if top.join(path).as_ref().starts_with(&directory) {
+                        added_files += 1;
+                        added_bytes += file.allocated;
+                    }
+                }
+                if exceeds(usage.quota.files, usage.files, added_files)
+                    || exceeds(usage.quota.bytes, usage.bytes, added_bytes)
+                {
                     return Some(directory);
                 }
             }
@@ -140,6 +175,11 @@ impl Missing {
     }
 }
 
+fn exceeds(limit: Option<u64>, used: u64, added: u64) -> bool {
+    added > 0 && limit.is_some_and(|limit| used + added > limit)
+}
+
+/// Whether this is a file with several names.
 fn has_links(file: &Attributes) -> bool {
     file.kind != FileKind::Directory && file.nlink > 1
 }

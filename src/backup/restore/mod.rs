@@ -1,18 +1,25 @@
 //! Loads archives and snapshots into the tree.
 //!
-//! Everything is first created below a hidden directory. One log entry makes it visible, after the archive has proved
-//! to be complete and intact. Whatever fails before, nothing has changed.
+//! A restore takes many commands, and may fail after hours, for example when the checksum at the end of an archive is
+//! wrong. Programs must never see a part of its result. So a restore of `/app` has these steps:
+//!
+//! 1. [`Plan`] looks at the *target*, `/app`, and changes nothing.
+//! 2. [`Staging`] creates a hidden directory, `.keelfs-restore-…`.
+//! 3. [`Upload`] creates the whole tree below the hidden directory.
+//! 4. [`Staging`] makes the tree visible with one log entry, and deletes what it has replaced.
+//!
+//! If anything fails before that entry, the target has not changed.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `steps` | the commands that create one inode |
-//! | `tasks`, `upload` | many of them at a time, and their order |
+//! | `tasks`, `upload` | runs these commands for many inodes at a time, in a valid order |
 //! | `staging` | the hidden directory, and how it becomes visible |
-//! | `snapshot` | the same from a snapshot, whose data is shared |
+//! | `snapshot` | the restore from a snapshot, whose data is shared instead of uploaded |
 //! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
 //! | `missing`, `journals` | which of the missing names come back, and which would damage a database |
 //! | `databases`, `users` | which databases run in the target, and which mounts have files open there |
-//! | `member_tree`, `selection` | the names that archives leave, and one directory of them |
+//! | `member_tree`, `selection` | which names a chain of archives has in the end; restoring only one directory of them |
 
 mod databases;
 mod effects;

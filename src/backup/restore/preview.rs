@@ -1,6 +1,9 @@
-//! What the restore of archives would change. The tree is built in memory, with a hash in place of each content.
+//! Finds out what the restore of archives would change, for `--dry-run`.
+//!
+//! Nothing is uploaded. The restored tree is built in memory, with a hash in place of each content, and is then
+//! compared with the live tree.
 
-use super::effects::{Effect, PathMap, list, of_replacement};
+use super::effects::{Effect, PathMap, RestoredName, list, of_replacement};
 use super::member_tree::MemberTree;
 use super::steps::{self, EPHEMERAL};
 use super::tasks::Failed;
@@ -14,17 +17,23 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
+/// Takes the items of all archives in order, and then tells their [effects](Preview::effects).
 #[derive(Default)]
 pub struct Preview {
     tree: MemberTree<HashedMember>,
-    /// The file whose data is being read.
-    open: Option<(Vec<u8>, Box<Xxh3>)>,
+    open: Option<OpenFile>,
+}
+
+/// The file whose data is being read.
+struct OpenFile {
+    path: Vec<u8>,
+    hash: Box<Xxh3>,
 }
 
 #[derive(Clone)]
 struct HashedMember {
     member: Arc<Member>,
-    /// Of the data, without the holes.
+    /// The hash of a file's data, without the holes.
     hash: u128,
 }
 
@@ -42,15 +51,14 @@ impl Preview {
     }
 
     fn hash(&mut self, data: &[u8]) {
-        if let Some((_, hash)) = &mut self.open {
-            hash.update(data);
+        if let Some(open) = &mut self.open {
+            open.hash.update(data);
         }
     }
 
     fn close_file(&mut self) {
-        if let Some((path, hash)) = self.open.take()
-            && let Some(Some(file)) = self.tree.names.get_mut(&path)
-        {
+        let Some(OpenFile { path, hash }) = self.open.take() else { return };
+        if let Some(Some(file)) = self.tree.names.get_mut(&path) {
             file.hash = hash.digest128();
         }
     }
@@ -59,61 +67,70 @@ impl Preview {
         let path = std::mem::take(&mut member.path);
         let kind = member.kind.clone();
         match &mut member.kind {
-            MemberKind::File(_) => self.open = Some((path.clone(), Box::default())),
-            // The list can be long, and only the tree needs it.
+            MemberKind::File(_) => self.open = Some(OpenFile { path: path.clone(), hash: Box::default() }),
+            // The list can be long, and is not needed after the tree has applied it.
             MemberKind::Directory { names } => *names = None,
             _ => {}
         }
         self.tree.add(path, &kind, HashedMember { member: Arc::new(member), hash: 0 })
     }
 
-    /// After the last archive: how many files would be deleted again at once.
+    /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
     pub fn expired_files(&self) -> usize {
-        let members = self.tree.names.values().flatten().map(|described| &described.member);
+        let members = self.tree.names.values().flatten().map(|hashed| &hashed.member);
         let files = members.filter(|member| kind_of(&member.kind) != FileKind::Directory);
         files.filter(|file| steps::expiry(&file.xattrs).is_ok_and(steps::has_passed)).count()
     }
 
-    /// After the last archive. Reads the live files that have the size, the time and the owner of the restored ones.
+    /// After the last archive: what a restore to `top` would change. This reads the contents of those live files that
+    /// have the size, the time and the owner of the restored ones.
     pub async fn effects(mut self, client: &Client, top: &TreePath) -> Result<Vec<Effect>, Failure> {
         self.close_file();
+        // The restored tree has a top, even if no member describes it.
         self.tree.names.entry(Vec::new()).or_default();
         let live = list(client, client.find(top).await?).await?;
+
         let mut restored = PathMap::new();
-        for (path, described) in self.tree.names {
-            let kind = described.as_ref().map_or(FileKind::Directory, |described| kind_of(&described.member.kind));
-            let is_ephemeral =
-                described.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
+        for (path, hashed) in self.tree.names {
+            let kind = hashed.as_ref().map_or(FileKind::Directory, |hashed| kind_of(&hashed.member.kind));
+            // A restore leaves out ephemeral files.
+            let is_ephemeral = hashed.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
             if is_ephemeral && kind != FileKind::Directory {
                 continue;
             }
-            let is_unchanged = match (&described, live.get(&path).filter(|found| found.kind == kind)) {
-                (Some(described), Some(found)) => match described.is_equal(client, found).await {
-                    // A program has deleted it meanwhile.
+
+            let of_same_kind = live.get(&path).filter(|found| found.kind == kind);
+            let is_unchanged = match (&hashed, of_same_kind) {
+                (_, None) => false,
+                // The archive says only that a directory is here.
+                (None, Some(_)) => true,
+                (Some(hashed), Some(found)) => match hashed.is_equal(client, found).await {
+                    // A program has deleted the live file meanwhile.
                     Err(Failure::Refused(_)) => false,
                     is_equal => is_equal?,
                 },
-                (_, found) => found.is_some(),
             };
-            restored.insert(path, (kind, is_unchanged));
+            restored.insert(path, RestoredName { kind, is_unchanged });
         }
         Ok(of_replacement(top, &live, &restored))
     }
 }
 
 impl HashedMember {
-    /// The entries and the times of a directory do not count.
+    /// Whether a live inode of the same kind equals this member. The entries and the times of a directory do not count.
     async fn is_equal(&self, client: &Client, live: &Attributes) -> Result<bool, Failure> {
         let Member { kind, mode, uid, gid, mtime, xattrs, .. } = &*self.member;
         let has_same_time = *mtime == live.mtime || live.kind == FileKind::Directory;
         if (*mode, *uid, *gid) != (live.mode, live.uid, live.gid) || !has_same_time {
             return Ok(false);
         }
+
         let live_xattrs = client.ask(ask::details(live.ino)).await?.xattrs;
         let live_xattrs: HashSet<_> = live_xattrs.iter().filter(|(name, _)| !is_record(name)).collect();
         if live_xattrs != xattrs.iter().collect() {
             return Ok(false);
         }
+
         Ok(match kind {
             MemberKind::File(content) => {
                 content.size == live.size && hash_of(client, live, content).await? == Some(self.hash)
@@ -125,15 +142,19 @@ impl HashedMember {
     }
 }
 
-/// Of the ranges of a live file in which `content` has data. `None`: the file has more data.
+/// The hash of those ranges of a live file in which `content` has data. `None`: the live file has more data.
 async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Result<Option<u128>, Failure> {
-    let (data, mut hash) = (content.data(), Box::new(Xxh3::new()));
+    let data = content.data();
     if file.allocated > data.iter().map(|segment| segment.length).sum() {
         return Ok(None);
     }
+
+    let mut hash = Box::new(Xxh3::new());
     for Segment { offset, length } in data {
-        for start in (offset..offset + length).step_by(PIECE_BYTES as usize) {
-            hash.update(&client.bytes(file.ino, start, PIECE_BYTES.min(offset + length - start) as u32).await?);
+        let end = offset + length;
+        for start in (offset..end).step_by(PIECE_BYTES as usize) {
+            let piece = client.bytes(file.ino, start, PIECE_BYTES.min(end - start) as u32).await?;
+            hash.update(&piece);
         }
     }
     Ok(Some(hash.digest128()))

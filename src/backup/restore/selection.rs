@@ -1,4 +1,4 @@
-//! Takes one directory from archives.
+//! Restores only one directory of some archives, for `--only`.
 //!
 //! The data of a hard link is stored with its first name, which may be outside the directory and in an earlier archive.
 //! So the archives are read twice. The first pass finds the member that each name has in the end, and the second pass
@@ -9,45 +9,55 @@ use super::tasks::Failed;
 use crate::archive::{Item, Member, MemberKind, Reader};
 use std::collections::HashMap;
 
-/// Where a member is.
+/// Where a member is in the archives.
 #[derive(Clone, Copy)]
 struct Position {
+    /// Counted from 0.
     archive: usize,
+    /// Counted from 1 in each archive.
     member: u64,
     is_directory: bool,
 }
 
-/// The first pass.
+/// The first pass. It takes the members of all archives, and then makes a [`Selection`] for each archive.
 #[derive(Default)]
 pub struct Selector {
     tree: MemberTree<Position>,
 }
 
-/// The second pass through one archive.
+/// The second pass through one archive, which yields the selected members.
 #[derive(Default)]
 pub struct Selection {
     /// The new paths of each member that is still to come, by its number.
     wanted: HashMap<u64, Vec<Vec<u8>>>,
     /// The number of the last member that was read.
     member: u64,
+    /// Whether that member was selected, so that its data is yielded too.
     wants_data: bool,
-    /// Further names of files. They follow at the end of the archive.
+    /// Further names of the selected files. They are yielded as hard links, after the end of the archive.
     links: Vec<Member>,
+    /// Whether the archive was read to its end.
     has_ended: bool,
 }
 
 impl Selector {
-    /// Archives are counted from 0, and the members of each from 1.
+    /// Add the next member. Archives are counted from 0, and the members of each from 1.
     pub fn add(&mut self, archive: usize, number: u64, member: Member) -> Result<(), Failed> {
         let is_directory = matches!(member.kind, MemberKind::Directory { .. });
         self.tree.add(member.path, &member.kind, Position { archive, member: number, is_directory })
     }
 
-    /// A selection for each of so many archives. `None`: they leave no directory at this path.
+    /// The selection of this directory for each of so many archives. `None`: they have no directory at this path.
     pub fn select(&self, directory: &[u8], archives: usize) -> Option<Vec<Selection>> {
-        let top = self.tree.names.get(directory).filter(|top| top.is_none_or(|top| top.is_directory))?;
+        let top = self.tree.names.get(directory)?;
+        if top.is_some_and(|member| !member.is_directory) {
+            return None;
+        }
+
         let mut selections: Vec<Selection> = (0..archives).map(|_| Selection::default()).collect();
-        for (path, position) in [(&b""[..], top)].into_iter().chain(self.tree.below(directory)) {
+        // The selected directory becomes the top, which has the empty path.
+        let names = std::iter::once((&b""[..], top)).chain(self.tree.below(directory));
+        for (path, position) in names {
             if let Some(Position { archive, member, .. }) = position {
                 selections[*archive].wanted.entry(*member).or_default().push(path.into());
             }
@@ -78,7 +88,7 @@ impl Selection {
         Ok(self.links.pop().map(|link| Item::Member(link, None)))
     }
 
-    /// `paths` is not empty.
+    /// Give the member the first of these paths, which must exist, and queue a hard link for each other path.
     fn rename(&mut self, mut member: Member, mut paths: Vec<Vec<u8>>) -> Member {
         member.path = paths.swap_remove(0);
         if let MemberKind::Directory { names } = &mut member.kind {

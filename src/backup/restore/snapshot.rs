@@ -1,9 +1,14 @@
-//! Restores a file or a directory from a snapshot. The new inodes share its data.
+//! Restores a file or a directory from a snapshot. The new inodes share the snapshot's data, so nothing is uploaded.
+//!
+//! [`Snapshot::prepare_restore`] makes all checks, and changes nothing. [`Restore::run`] then builds the copy under a
+//! hidden name, and puts it in place with one log entry. For example, the restore of the file `/notes` creates
+//! `/.keelfs-copy-…`, gives it the data and the attributes of the old file, and renames it. A directory takes the same
+//! way as the tree of an archive, through [`Staging`].
 //!
 //! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
 
 use super::databases::Databases;
-use super::effects::{ChangeDetector, Effect, EffectKind, PathMap, list, of_replacement};
+use super::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, list, of_replacement};
 use super::journals::{JournalNames, Journals};
 use super::missing::{Missing, Target};
 use super::staging::{Observer, Plan, Staging};
@@ -26,10 +31,11 @@ const INODES_AHEAD: usize = 64;
 /// Warnings name so many of the journals that are left out.
 const LEFT_OUT_SHOWN_MAX: usize = 10;
 
+/// What errors and warnings call the options for a program that uses the library.
 const METHODS: OptionNames =
     OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
 
-/// A program that uses the library.
+/// The observer for a program that uses the library: it never interrupts, and logs the warnings.
 struct Unattended;
 
 impl Observer for Unattended {
@@ -44,19 +50,21 @@ impl Observer for Unattended {
 
 /// A restore that has passed its checks, and has changed nothing yet.
 pub struct Restore {
+    /// A client of the live tree, which acts as root.
     live: Client,
-    /// For messages.
+    /// Names the source and its snapshot in messages.
     origin: String,
     to: TreePath,
+    /// The file or directory in the snapshot.
     source: Attributes,
     /// What is at the target now.
     found: Option<Attributes>,
     existing: Existing,
     /// All names at and below the source.
     names: PathMap<Attributes>,
-    /// Set if the source is a directory, and can have its place.
+    /// Set if the source is a directory, unless the target is a file that is kept.
     plan: Option<Plan>,
-    /// Set if what exists is kept.
+    /// Set if only the missing names are restored.
     pub missing: Option<Missing>,
     /// Set if the source is a database that has this journal in the snapshot.
     journal: Option<TreePath>,
@@ -66,26 +74,28 @@ pub struct Restore {
 
 impl Snapshot {
     /// Put a file or a directory of this snapshot into the live tree, and return the number of its names. It appears in
-    /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be left.
+    /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be
+    /// left.
     ///
     /// An old journal is never put beside its database, nor an old database beside a newer journal. That is an error,
     /// or with [`RestoreOptions::missing`], the file is left out. Replacing the files of a running database is an
     /// error too, except with [`RestoreOptions::force`].
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
-        let parsed = |path: &Path| {
-            TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
-        };
-        let from = parsed(path.as_ref())?;
-        let to = parsed(options.to.as_deref().unwrap_or(path.as_ref()))?;
+        let from = parse_path(path.as_ref())?;
+        let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
         let restore = Box::pin(self.prepare_restore((&from, &to), existing, &METHODS)).await?;
         if existing == Existing::Replace && !options.force {
-            Box::pin(Databases::at(&restore.live, &to)).await?.check(&to, "RestoreOptions::force")?;
+            let databases = Box::pin(Databases::at(&restore.live, &to)).await?;
+            databases.check(&to, "RestoreOptions::force")?;
         }
-        restore.warnings(&METHODS).iter().for_each(|warning| Unattended::warn(warning));
+        for warning in restore.warnings(&METHODS) {
+            Unattended::warn(&warning);
+        }
         Box::pin(restore.run(options.force, &mut Unattended, |_| ())).await
     }
 
+    /// Check whether the path `from` of this snapshot can be restored to `to`, and list its names.
     pub(crate) async fn prepare_restore(
         &self,
         (from, to): (&TreePath, &TreePath),
@@ -98,28 +108,30 @@ impl Snapshot {
         let origin = format!("{from} of the snapshot '{}'", self.name());
         let unreadable = |failure| Error::call("restore", &origin, &failure);
         let source = self.client.resolve(from).await.map_err(unreadable)?;
-        if let Some((above, _)) = to.split()
-            && live.find(&above).await.is_ok_and(|found| found.is_none())
-        {
-            let why = format!("{above} does not exist; restore or create that directory");
-            return Err(failed(Error::new(ErrorKind::NotFound, why)));
-        }
+        check_parent_exists(&live, to).await.map_err(failed)?;
         let found = live.find(to).await.map_err(|failure| failed(failure.into()))?;
-        let since = (from == to).then_some(self.entry.index);
-        let is_occupied = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
-        let plan = if source.kind == FileKind::Directory && !is_occupied {
-            Some(Plan::new(&live, to, true).await?)
-        } else {
-            None
-        };
-        match &plan {
-            _ if existing == Existing::Keep => {}
-            Some(plan) => check_directory(plan, (from, to), existing, options).map_err(failed)?,
-            None => check_file(&live, (source, found), (from, to), existing, options).await.map_err(failed)?,
+
+        // Only at its former path does the source have a history in common with the live files.
+        let is_return = from == to;
+        let since = is_return.then_some(self.entry.index);
+
+        let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
+        let mut plan = None;
+        if source.kind == FileKind::Directory && !keeps_file {
+            // The target gets the quota and the expiry of the source, as from a backup.
+            let is_backup = true;
+            plan = Some(Plan::new(&live, to, is_backup).await?);
         }
+
+        // A restore of the missing names replaces nothing, and leaves out what these checks would refuse.
         if existing != Existing::Keep {
+            match &plan {
+                Some(plan) => check_directory(plan, from, to, existing, options).map_err(failed)?,
+                None => check_file(&live, source, found, from, to, existing, options).await.map_err(failed)?,
+            }
             check_journals(&live, source, to, since, options).await.map_err(failed)?;
         }
+
         let mut journal = None;
         if source.kind == FileKind::File {
             journal = Journals::new(&self.client).journal_of(from, LogIndex(0)).await.map_err(unreadable)?;
@@ -130,9 +142,13 @@ impl Snapshot {
             let target = Target { client: &live, path: to, found, since };
             missing = Some(Missing::of(&names, target).await.map_err(failed)?);
         }
-        let mut former_place = plan.as_ref().map(|plan| plan.former_place(from == to)).unwrap_or_default();
+
+        // Programs may still use what is at the target now, or the inode that the source had in the live tree.
+        let mut former_place = plan.as_ref().map(|plan| plan.former_place(is_return)).unwrap_or_default();
         former_place.within.extend(found.map(|found| found.ino));
-        former_place.within.extend(since.map(|_| source.ino.live()));
+        if is_return {
+            former_place.within.push(source.ino.live());
+        }
         Ok(Restore {
             live,
             origin,
@@ -153,13 +169,16 @@ impl Restore {
     /// What the user must know of the result.
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {
         let mut warnings = Vec::new();
-        if let Some(journal) = self.journal.as_ref().filter(|_| self.count() > 0) {
+        if let Some(journal) = &self.journal
+            && self.count() > 0
+        {
             warnings.push(format!(
                 "the snapshot also has the journal {journal}, without which this database may lack commits or be \
                  damaged: restore their whole directory, for example to a new path with {}",
                 options.to
             ));
         }
+
         let Some(Missing { left_out, is_mixed, .. }) = &self.missing else { return warnings };
         let shown = left_out.iter().take(LEFT_OUT_SHOWN_MAX);
         warnings.extend(shown.map(|(path, why)| format!("{path} is left out: {why}")));
@@ -193,22 +212,28 @@ impl Restore {
             };
             return Ok(restored.iter().map(appear).collect());
         }
+
         let failed = |error: Error| error.during("compare", &self.to);
         let live = list(&self.live, self.found).await.map_err(|failure| failed(failure.into()))?;
         let detector = ChangeDetector::of(&self.live, &self.source, self.found.as_ref()).await.map_err(failed)?;
         let restored = self.names.iter().map(|(path, source)| {
             let is_unchanged = live.get(path).is_some_and(|found| detector.is_unchanged(path, source, found));
-            (path.clone(), (source.kind, is_unchanged))
+            (path.clone(), RestoredName { kind: source.kind, is_unchanged })
         });
         Ok(of_replacement(&self.to, &live, &restored.collect()))
     }
 
     /// The number of the names that are restored.
     pub fn count(&self) -> u64 {
-        self.missing.as_ref().map_or(&self.names, |missing| &missing.restored).len() as u64
+        self.restored_names().len() as u64
     }
 
-    /// Returns [`Restore::count`]. `is_forced`: see [`Plan::is_forced`]. `progress` gets the number of names so far.
+    fn restored_names(&self) -> &PathMap<Attributes> {
+        self.missing.as_ref().map_or(&self.names, |missing| &missing.restored)
+    }
+
+    /// Restore the names, and return [their number](Restore::count). For `is_forced`, see [`Plan::is_forced`].
+    /// `progress` gets the number of names so far.
     pub async fn run<O: Observer>(
         mut self,
         is_forced: bool,
@@ -224,34 +249,42 @@ impl Restore {
             }
             None => self.restore_file().await.map_err(|error| error.during("restore", &self.to)),
         };
-        match (restored, &self.missing) {
-            (Err(error), Some(missing)) if error.kind() == ErrorKind::QuotaExceeded => {
-                let full = missing.full_quota(&self.live, &self.to).await;
-                Err(full.map_or(error.clone(), |full| error.and(&format!("raise the quota of {full}"))))
-            }
-            (restored, _) => restored.map(|()| count),
+        let Err(error) = restored else { return Ok(count) };
+
+        // The refusal does not say which quota is full.
+        if let Some(missing) = &self.missing
+            && error.kind() == ErrorKind::QuotaExceeded
+            && let Some(full) = missing.full_quota(&self.live, &self.to).await
+        {
+            return Err(error.and(&format!("raise the quota of {full}")));
         }
+        Err(error)
     }
 
     async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
         let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
-        let upload = staging.upload(self.missing.is_none() || self.found.is_none());
+        // The early check of the limits assumes that the upload becomes the whole content of the target.
+        let checks_limits = self.missing.is_none() || self.found.is_none();
+        let upload = staging.upload(checks_limits);
         let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
         Box::pin(staging.complete(load, observer)).await.map(drop)
     }
 
-    /// The upload creates the directories above a missing name. Those in the live tree keep their attributes.
+    /// Create the restored names below the hidden directory. If only missing names are restored, the upload also
+    /// creates the directories above them there, but their counterparts in the live tree keep their attributes.
     async fn load(&self, mut upload: Upload, mut progress: impl FnMut(u64)) -> Result<(u64, Top), Failed> {
-        let names = self.missing.as_ref().map_or(&self.names, |missing| &missing.restored);
+        let names = self.restored_names();
         let sources: Vec<Attributes> = names.values().copied().collect();
         let client = self.live.clone();
         let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source)));
-        let mut ahead = reads.buffered(INODES_AHEAD);
+        let mut descriptions = reads.buffered(INODES_AHEAD);
+
+        // The first name of each file that has several. The other names become links to it.
         let mut first_names = HashMap::<Ino, &[u8]>::new();
         for (done, (path, source)) in (1..).zip(names) {
-            let Some(described) = ahead.next().await else { break };
+            let Some(description) = descriptions.next().await else { break };
             let (node, metadata) =
-                described.map_err(|failure| Failed { path: shortened(path), why: failure.into() })?;
+                description.map_err(|failure| Failed { path: shortened(path), why: failure.into() })?;
             match (self.live_link(source), first_names.get(&source.ino)) {
                 (Some(ino), _) => upload.link_to_live(path, ino, source.allocated).await?,
                 (None, Some(first)) => upload.link(path, first).await?,
@@ -266,31 +299,32 @@ impl Restore {
         Ok((self.count(), upload.finish().await?))
     }
 
+    /// The live file of which this source becomes a hard link, instead of being copied.
     fn live_link(&self, source: &Attributes) -> Option<Ino> {
         self.missing.as_ref()?.links.get(&source.ino).copied()
     }
 
-    /// Anything but a directory is built beside its place and renamed, as an editor does it.
+    /// Restore anything but a directory. It is built beside its place and renamed, as an editor saves a file.
     async fn restore_file(&self) -> Result {
-        let (steps, source) = (StepSender { client: self.live.clone(), has_restore_steps: true }, self.source);
-        if let Some(old) = self.found.filter(|old| (old.size, old.mtime) == (source.size, source.mtime))
-            && ChangeDetector::of(&self.live, &source, Some(&old)).await?.is_unchanged(b"", &source, &old)
-        {
+        if self.target_equals_source().await? {
             return Ok(());
         }
+        let steps = StepSender { client: self.live.clone(), has_restore_steps: true };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
-        if let Some(ino) = self.live_link(&source) {
+        if let Some(ino) = self.live_link(&self.source) {
             return Ok(steps.submit(Command::Link { ino, parent: directory, name: to }).await?);
         }
-        let (node, metadata) = describe(self.live.clone(), source).await?;
+
+        let (node, metadata) = describe(self.live.clone(), self.source).await?;
         let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
         let hidden = Location { parent: directory, name: name.clone() };
         let made = steps.make(hidden.clone(), node, AttributeChanges::default(), Bytes::new()).await?;
-        let placed = async {
+
+        let fill_and_rename = async {
             let inner = made.ino;
             steps.disinherit(&made).await?;
-            steps.share(&source, inner).await?;
+            steps.share(&self.source, inner).await?;
             metadata.apply(&steps, inner).await?;
             let step = if self.existing == Existing::Replace {
                 RestoreStep::Replace { directory, name, inner, to }
@@ -299,19 +333,39 @@ impl Restore {
             };
             steps.submit(Command::Restore(step)).await
         };
-        let Err(failure) = placed.await else { return Ok(()) };
-        // The first error matters more.
+        let Err(failure) = fill_and_rename.await else { return Ok(()) };
+        // If the removal fails too, the first error matters more.
         let _ = steps.unlink(hidden).await;
         Err(failure.into())
     }
+
+    /// Whether the file at the target equals the source already.
+    async fn target_equals_source(&self) -> Result<bool> {
+        let Some(found) = &self.found else { return Ok(false) };
+        if found.size != self.source.size || found.mtime != self.source.mtime {
+            return Ok(false);
+        }
+        let detector = ChangeDetector::of(&self.live, &self.source, Some(found)).await?;
+        Ok(detector.is_unchanged(b"", &self.source, found))
+    }
 }
 
-fn check_directory(
-    plan: &Plan,
-    (from, to): (&TreePath, &TreePath),
-    existing: Existing,
-    options: &OptionNames,
-) -> Result {
+fn parse_path(path: &Path) -> Result<TreePath> {
+    TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
+}
+
+/// Fail if the directory above the target is known to be missing.
+async fn check_parent_exists(live: &Client, to: &TreePath) -> Result {
+    let Some((above, _)) = to.split() else { return Ok(()) };
+    if let Ok(None) = live.find(&above).await {
+        let why = format!("{above} does not exist; restore or create that directory");
+        return Err(Error::new(ErrorKind::NotFound, why));
+    }
+    Ok(())
+}
+
+/// Check whether a directory may be restored to a target that has entries.
+fn check_directory(plan: &Plan, from: &TreePath, to: &TreePath, existing: Existing, options: &OptionNames) -> Result {
     let Some(first) = plan.old_names.first() else { return Ok(()) };
     if from != to && from.as_ref().starts_with(to) {
         let why = format!(
@@ -326,10 +380,13 @@ fn check_directory(
     Ok(())
 }
 
+/// Check whether a source that is no directory may replace what was `found` at the target.
 async fn check_file(
     live: &Client,
-    (source, found): (Attributes, Option<Attributes>),
-    paths: (&TreePath, &TreePath),
+    source: Attributes,
+    found: Option<Attributes>,
+    from: &TreePath,
+    to: &TreePath,
     existing: Existing,
     options: &OptionNames,
 ) -> Result {
@@ -342,12 +399,13 @@ async fn check_file(
             Err(Error::new(ErrorKind::IsADirectory, why))
         }
         Some(_) if existing == Existing::Refuse => Err(taken("it exists", options)),
-        Some(FileKind::File) if source.kind == FileKind::Symlink => check_link_over_file(live, source, paths).await,
+        Some(FileKind::File) if source.kind == FileKind::Symlink => check_link_over_file(live, source, from, to).await,
         _ => Ok(()),
     }
 }
 
-/// Refuse to put only one of a database and its journal beside the other. `since`: as in [`Target`].
+/// Refuse to put an old database beside a newer journal, or an old journal beside its database. `since` is as in
+/// [`Target`].
 async fn check_journals(
     live: &Client,
     source: Attributes,
@@ -368,6 +426,7 @@ async fn check_journals(
     )))
 }
 
+/// The error for a target that is in use, with the options that would help.
 fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error {
     Error::new(
         ErrorKind::AlreadyExists,
@@ -375,14 +434,16 @@ fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error
     )
 }
 
-/// A link that replaces the file to which it leads would destroy that file.
-async fn check_link_over_file(live: &Client, link: Attributes, (from, to): (&TreePath, &TreePath)) -> Result {
+/// Refuse to replace a file with a symbolic link that may lead to this very file, because that would destroy the file.
+async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, to: &TreePath) -> Result {
     let target = live.ask(ask::read_link(link.ino)).await?;
     let may_lead_there = if target.starts_with(b"/") {
-        // Nobody knows where the tree is mounted.
+        // An absolute link cannot be followed, because it is unknown where the tree is mounted. It is accepted only at
+        // its former path.
         from != to
     } else {
-        match live.follow_from(to.parent_and_name()?.0, &target).await {
+        let (directory, _) = to.parent_and_name()?;
+        match live.follow_from(directory, &target).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
             real => real.is_ok_and(|real| real == *to),
         }

@@ -1,9 +1,14 @@
-//! Where a restored tree goes: a hidden directory first, and then its place, in one log entry.
+//! The hidden directory of a restore: creating it, making its tree visible in one log entry, and cleaning up.
 //!
-//! * A path that does not exist gets the hidden directory by a rename.
-//! * A directory that exists exchanges all its entries with the hidden one, which is one of them. So
-//!   it stays the same directory for mounts and programs that use it, and the root can be restored too.
-//! * If it has entries, only those that differ are exchanged, at any depth. That is a merge.
+//! How the tree becomes visible depends on the target, for example `/app`:
+//!
+//! * If `/app` does not exist, the hidden directory is created beside it, and is *renamed* to `/app`.
+//! * If `/app` is a directory, the hidden directory is created inside it, and the two *exchange* their other entries.
+//!   So `/app` stays the same directory for mounts and programs that use it, and the root can be restored too. The
+//!   hidden directory then has the old entries, and is deleted.
+//! * If `/app` has entries, a *merge* is tried first. It exchanges only the entries that differ, at any depth.
+//!
+//! After a failure, the error says whether the target has changed, and how to delete what is left.
 
 use super::databases::Databases;
 use super::steps::{self, StepSender};
@@ -32,14 +37,16 @@ pub trait Observer: Send {
 /// The target, before anything is changed.
 pub struct Plan {
     path: TreePath,
-    /// What it contains now.
+    /// The names in the target now.
     pub old_names: Vec<Name>,
     placement: Placement,
-    /// The directory that gets the hidden one.
+    /// The directory in which the hidden one is created: the target if that exists, and otherwise its parent.
     parent: Attributes,
     parent_path: TreePath,
-    /// What the quotas leave that will hold for the restored tree.
+    /// The room in the quotas that will apply to the restored tree. `None`: it is unknown, or no quota can apply.
     space: Option<Space>,
+    /// The source is a backup of keelfs or a snapshot, so its quota and its expiry replace those of the target. The
+    /// archive of another program usually has neither.
     is_backup: bool,
     /// Replace the files of running databases too.
     pub is_forced: bool,
@@ -47,17 +54,21 @@ pub struct Plan {
 
 /// How the tree becomes visible.
 enum Placement {
+    /// The target does not exist. The hidden directory gets this name.
     Rename(Name),
-    /// `keeps_quota`: the directory keeps its quota, instead of getting that of the archive.
+    /// The target is a directory, whose entries are exchanged or merged.
     Exchange {
+        /// The attributes of the target before the restore.
         old: SavedAttributes,
+        /// The target keeps its quota, instead of getting that of the archive.
         keeps_quota: bool,
     },
 }
 
-/// The hidden directory.
+/// A restore whose hidden directory exists.
 pub struct Staging {
     plan: Plan,
+    /// What happens to the present content of the target.
     existing: Existing,
     steps: StepSender,
     hidden: DirectoryEntry,
@@ -69,53 +80,92 @@ pub struct Staging {
 /// Why the tree has not become visible.
 struct Unpublished {
     error: Error,
-    /// It may have after all.
+    /// The last command got no answer, so the tree may have become visible after all.
     is_unknown: bool,
 }
 
+impl Unpublished {
+    /// The tree is certainly not visible.
+    fn certainly(error: Error) -> Unpublished {
+        Unpublished { error, is_unknown: false }
+    }
+}
+
 impl Plan {
+    /// Look at the target. It must be a directory, or a free name in a directory.
     pub async fn new(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
         let failed = |failure: Failure| Error::call("restore", path, &failure);
-        let (parent, parent_path, old_names, placement) = match client.resolve(path).await {
-            Ok(found) if found.kind != FileKind::Directory => {
+        let mut plan = match client.find(path).await.map_err(failed)? {
+            Some(found) if found.kind != FileKind::Directory => {
                 return Err(Error::other(format!(
                     "cannot restore {path}: it exists, and is not a directory; name another path"
                 )));
             }
-            Ok(found) => {
-                let keeps_quota = !is_backup || (client.proxy.nodes().is_limited() && found.ino == Ino::ROOT);
-                let placement =
-                    Placement::Exchange { old: metadata(client, &found).await.map_err(failed)?, keeps_quota };
-                let entries = client.entries(found.ino, usize::MAX).await.map_err(failed)?;
-                (found, path.clone(), entries.into_iter().map(|entry| entry.name).collect(), placement)
-            }
-            Err(Failure::Refused(Refusal::NoSuchName)) => {
-                let (parent_path, name) = path.parent_and_name().map_err(|error| error.during("restore", path))?;
-                let Some(found) = client.find(&parent_path).await.map_err(failed)? else {
-                    let why = format!("{parent_path} does not exist; restore or create that directory");
-                    return Err(Error::new(ErrorKind::NotFound, why).during("restore", path));
-                };
-                (found, parent_path, Vec::new(), Placement::Rename(name))
-            }
-            Err(failure) => return Err(failed(failure)),
+            Some(found) => Plan::for_exchange(client, path, found, is_backup).await.map_err(failed)?,
+            None => Plan::for_rename(client, path, is_backup).await?,
         };
-        let lowest = match (&placement, path.split()) {
-            (Placement::Exchange { keeps_quota: false, .. }, None) => None,
-            (Placement::Exchange { keeps_quota: false, .. }, Some((above, _))) => {
-                Some(client.resolve(&above).await.map_err(failed)?.ino)
-            }
-            _ => Some(parent.ino),
-        };
-        // Only for an early error: the last step checks the quotas in any case.
-        let space = match lowest {
-            Some(ino) => client.ask(ask::space(ino)).await.ok(),
-            None => None,
-        };
-        Ok(Plan { path: path.clone(), old_names, placement, parent, parent_path, space, is_backup, is_forced: false })
+
+        // The space serves only for an early error: the last step checks the quotas in any case.
+        if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
+            plan.space = client.ask(ask::space(ino)).await.ok();
+        }
+        Ok(plan)
     }
 
-    /// Where the files were that programs may use in place of the restored ones. `is_return`: the tree was saved at
-    /// this path, so a deleted directory may have had it.
+    async fn for_exchange(
+        client: &Client,
+        path: &TreePath,
+        target: Attributes,
+        is_backup: bool,
+    ) -> Result<Plan, Failure> {
+        // A client with a scoped certificate leaves the quota of its own root alone.
+        let keeps_quota = !is_backup || (client.proxy.nodes().is_limited() && target.ino == Ino::ROOT);
+        let old = metadata(client, &target).await?;
+        let entries = client.entries(target.ino, usize::MAX).await?;
+        Ok(Plan {
+            path: path.clone(),
+            old_names: entries.into_iter().map(|entry| entry.name).collect(),
+            placement: Placement::Exchange { old, keeps_quota },
+            parent: target,
+            parent_path: path.clone(),
+            space: None,
+            is_backup,
+            is_forced: false,
+        })
+    }
+
+    async fn for_rename(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
+        let (parent_path, name) = path.parent_and_name().map_err(|error| error.during("restore", path))?;
+        let found = client.find(&parent_path).await.map_err(|failure| Error::call("restore", path, &failure))?;
+        let Some(parent) = found else {
+            let why = format!("{parent_path} does not exist; restore or create that directory");
+            return Err(Error::new(ErrorKind::NotFound, why).during("restore", path));
+        };
+        Ok(Plan {
+            path: path.clone(),
+            old_names: Vec::new(),
+            placement: Placement::Rename(name),
+            parent,
+            parent_path,
+            space: None,
+            is_backup,
+            is_forced: false,
+        })
+    }
+
+    /// The lowest directory whose present quota, if any, will still apply to the restored tree. `None`: the target is
+    /// the root, and gets a new quota.
+    async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
+        let replaces_quota = matches!(self.placement, Placement::Exchange { keeps_quota: false, .. });
+        if !replaces_quota {
+            return Ok(Some(self.parent.ino));
+        }
+        let Some((above, _)) = self.path.split() else { return Ok(None) };
+        Ok(Some(client.resolve(&above).await?.ino))
+    }
+
+    /// Programs may go on using replaced or deleted files instead of the restored ones. This tells where such files
+    /// were. `is_return` says that the tree was saved at this path, so a deleted directory may have had the path.
     pub fn former_place(&self, is_return: bool) -> FormerPlace {
         match self.placement {
             Placement::Exchange { .. } => FormerPlace { within: vec![self.parent.ino], directories_in: None },
@@ -132,68 +182,68 @@ impl Staging {
         let failed = |failure: Failure| Error::call("restore", &plan.path, &failure);
         let name = format!("{}{}", RestoreStep::HIDDEN, uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
-        let make = async |steps: &StepSender| {
-            let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
-            steps
-                .make(
-                    Location { parent: plan.parent.ino, name: name.clone() },
-                    NewNode::Directory,
-                    changes,
-                    Bytes::new(),
-                )
-                .await
-        };
+        let location = Location { parent: plan.parent.ino, name: name.clone() };
+
+        // The first command also shows whether all nodes know the commands for restores.
         let mut steps = StepSender { client: client.as_root(), has_restore_steps: true };
-        let mut made = make(&steps).await;
+        let mut made = make_hidden(&steps, &location).await;
         if made == Err(Refusal::Unsupported.into()) {
             steps.has_restore_steps = false;
             check_exchange(&steps, &plan, &name).await?;
-            made = make(&steps).await;
+            made = make_hidden(&steps, &location).await;
         }
+
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
         steps.disinherit(&hidden.attributes).await.map_err(failed)?;
         let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
         Ok(Staging { plan, existing, steps, hidden, hidden_path, warn })
     }
 
-    /// `is_alone`: there is only one archive. An increment may delete what exceeds a limit.
-    pub fn upload(&self, is_alone: bool) -> Upload {
-        Upload::new(self.steps.clone(), self.ino(), self.top(), is_alone.then(|| self.headroom()))
+    /// Begin to fill the hidden directory. With `checks_limits`, the upload fails as soon as it exceeds a limit of the
+    /// target. Pass `false` if an increment follows, because that may delete the excess.
+    pub fn upload(&self, checks_limits: bool) -> Upload {
+        let headroom = checks_limits.then(|| self.headroom());
+        Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
     }
 
-    /// The hidden directory.
+    /// The inode of the hidden directory.
     fn ino(&self) -> Ino {
         self.hidden.attributes.ino
     }
 
-    /// The attributes of the target, unless an archive has others.
-    fn top(&self) -> SavedAttributes {
+    /// The attributes that the target has after the restore, unless an archive has others.
+    fn default_attributes(&self) -> SavedAttributes {
         match &self.plan.placement {
             Placement::Rename(_) => SavedAttributes::of_new_directory(),
             Placement::Exchange { old, .. } => old.clone(),
         }
     }
 
+    /// How much the upload may create, before the last step would certainly be refused.
     fn headroom(&self) -> Headroom {
         let Plan { old_names, placement, space, .. } = &self.plan;
-        let is_new = matches!(placement, Placement::Rename(_));
-        // A replacement may be as large as the old content, which may exceed a full quota by any amount.
-        let left = |allowance: Option<Allowance>| match allowance {
+        let room_in = |allowance: Option<Allowance>| match allowance {
             Some(Allowance { available, .. }) if old_names.is_empty() => available,
+            // The old content goes, which may free the whole quota.
             Some(Allowance { limit, available: 1.. }) => limit,
+            // There is no quota, or it is full. A replacement may be as large as the old content, which may exceed a
+            // full quota by any amount.
             _ => u64::MAX,
         };
-        let limit = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
-        let old: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
+
+        // An exchange moves the old and the new names in one entry, which limits their total.
+        let is_rename = matches!(placement, Placement::Rename(_));
+        let name_bytes_max = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
+        let old_name_bytes: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
         Headroom {
-            name_bytes: if is_new { usize::MAX } else { limit.saturating_sub(old) },
-            files: left(space.and_then(|space| space.files)),
-            bytes: left(space.and_then(|space| space.bytes)),
+            name_bytes: if is_rename { usize::MAX } else { name_bytes_max.saturating_sub(old_name_bytes) },
+            files: room_in(space.and_then(|space| space.files)),
+            bytes: room_in(space.and_then(|space| space.bytes)),
         }
     }
 
-    /// Wait until `load` has filled the hidden directory, and make the tree visible. The first interruption ends the
-    /// upload, and a second one the deletion of what was uploaded. Returns the number of names.
+    /// Wait until `load` has filled the hidden directory, and make the tree visible. Returns the number of names, which
+    /// `load` gives. The first interruption ends the upload, and a second one ends the deletion of what was uploaded.
     pub async fn complete(
         &self,
         load: impl Future<Output = Result<(u64, Top), Error>>,
@@ -210,7 +260,7 @@ impl Staging {
         };
         let published = match loaded {
             Ok((names, top)) => self.publish(&top).await.map(|()| (names, top)),
-            Err(error) => Err(self.refused(error)),
+            Err(error) => Err(Unpublished::certainly(error)),
         };
         match published {
             Ok((names, top)) => {
@@ -221,7 +271,7 @@ impl Staging {
         }
     }
 
-    /// The callers check this before the upload, but an upload can take hours.
+    /// Fail if a database runs in the target. The callers check this before the upload, but an upload can take hours.
     async fn check_databases(&self) -> Result<(), Error> {
         if self.existing != Existing::Replace || self.plan.is_forced {
             return Ok(());
@@ -232,6 +282,7 @@ impl Staging {
         Err(Error::other(why).during("restore", &self.plan.path))
     }
 
+    /// Make the tree visible, and explain a refusal to the user.
     async fn publish(&self, top: &Top) -> Result<(), Unpublished> {
         let path = &self.plan.path;
         let why = match self.try_publish(top.quota).await {
@@ -244,10 +295,10 @@ impl Staging {
                 "some nodes run a release before 0.6.0; upgrade them"
             }
             Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) => TOO_MANY_NAMES,
-            // Also the quotas of the target and below it count.
+            // When names are only added, the quotas of the target and below it apply too, and not only those above it.
             Err(Failure::Refused(Refusal::QuotaExceeded)) if self.only_adds() => {
                 let why = "the missing files would exceed a quota (see `keelfs quota`)";
-                return Err(self.refused(Error::new(ErrorKind::QuotaExceeded, why).during("restore", path)));
+                return Err(Unpublished::certainly(Error::new(ErrorKind::QuotaExceeded, why).during("restore", path)));
             }
             Err(Failure::Refused(Refusal::QuotaExceeded)) => ABOVE_QUOTA,
             Err(failure) => {
@@ -257,54 +308,79 @@ impl Staging {
                 });
             }
         };
-        Err(self.refused(Error::other(format!("cannot restore {path}: {why}"))))
+        Err(Unpublished::certainly(Error::other(format!("cannot restore {path}: {why}"))))
     }
 
+    /// Send the command that makes the tree visible. `quota` is that of the saved directory.
     async fn try_publish(&self, quota: Quota) -> Result<(), Failure> {
-        let (directory, name, inner) = (self.plan.parent.ino, self.hidden.name.clone(), self.ino());
-        if matches!(self.plan.placement, Placement::Rename(_)) && quota.is_limited() {
+        match &self.plan.placement {
+            Placement::Rename(to) => self.rename(to, quota).await,
+            Placement::Exchange { keeps_quota, .. } => {
+                let new_quota = if *keeps_quota { None } else { Some(quota) };
+                self.merge_or_exchange(new_quota).await
+            }
+        }
+    }
+
+    async fn rename(&self, to: &Name, quota: Quota) -> Result<(), Failure> {
+        let directory = self.plan.parent.ino;
+        let name = self.hidden.name.clone();
+        let inner = self.ino();
+        if quota.is_limited() {
             self.steps.submit(Command::SetQuota { ino: inner, quota }).await?;
         }
-        if matches!(self.plan.placement, Placement::Exchange { .. }) && !self.only_adds() {
-            let live = metadata(&self.steps.client, &self.plan.parent).await?;
-            record::copy(&self.steps.client, live.xattrs, inner).await?;
-        }
-        if self.try_merge(quota).await? {
-            return Ok(());
-        }
-        let command = match (&self.plan.placement, self.steps.has_restore_steps) {
-            (Placement::Rename(to), true) => {
-                Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })
-            }
-            (Placement::Rename(to), false) => Command::Rename {
+
+        let command = if self.steps.has_restore_steps {
+            Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })
+        } else {
+            Command::Rename {
                 from: Location { parent: directory, name },
                 to: Location { parent: directory, name: to.clone() },
                 mode: RenameMode::NoReplace,
                 moved: Some(inner),
                 replaced: None,
-            },
-            (Placement::Exchange { keeps_quota, .. }, true) => Command::Restore(RestoreStep::Exchange {
-                directory,
-                name,
-                inner,
-                quota: (!keeps_quota).then_some(quota),
-            }),
-            (Placement::Exchange { .. }, false) => Command::ExchangeEntries { directory, name, inner },
+            }
         };
         self.steps.submit(command).await
     }
 
-    /// `false`: the tree must become visible in another placement.
-    async fn try_merge(&self, quota: Quota) -> Result<bool, Failure> {
-        let Placement::Exchange { keeps_quota, .. } = self.plan.placement else { return Ok(false) };
+    /// Put the tree into the existing target. Without a `new_quota`, the target keeps its own.
+    async fn merge_or_exchange(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
+        let inner = self.ino();
+        if !self.only_adds() {
+            // The target gets the attributes of the hidden directory, but must keep its records of nightly backups.
+            let live = metadata(&self.steps.client, &self.plan.parent).await?;
+            record::copy(&self.steps.client, live.xattrs, inner).await?;
+        }
+        let is_merged = self.try_merge(new_quota).await?;
+        if is_merged {
+            return Ok(());
+        }
+
+        let directory = self.plan.parent.ino;
+        let name = self.hidden.name.clone();
+        let command = if self.steps.has_restore_steps {
+            Command::Restore(RestoreStep::Exchange { directory, name, inner, quota: new_quota })
+        } else {
+            Command::ExchangeEntries { directory, name, inner }
+        };
+        self.steps.submit(command).await
+    }
+
+    /// Returns `false` if a merge is needless or impossible, so that all entries must be exchanged.
+    async fn try_merge(&self, new_quota: Option<Quota>) -> Result<bool, Failure> {
         let only_adds = self.only_adds();
         if self.plan.old_names.is_empty() && !only_adds {
             return Ok(false);
         }
-        let (directory, name, inner) = (self.plan.parent.ino, self.hidden.name.clone(), self.ino());
-        let quota = (!keeps_quota && !only_adds).then_some(quota);
-        let merge = Command::Restore(RestoreStep::Merge { directory, name, inner, quota, only_adds });
-        let why = match self.steps.submit(merge).await {
+        let merge = RestoreStep::Merge {
+            directory: self.plan.parent.ino,
+            name: self.hidden.name.clone(),
+            inner: self.ino(),
+            quota: if only_adds { None } else { new_quota },
+            only_adds,
+        };
+        let why = match self.steps.submit(Command::Restore(merge)).await {
             Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) if !only_adds => "it is too large to compare in one step",
             Err(Failure::Refused(Refusal::Unsupported)) if !only_adds => "some nodes run a release before 0.6.0",
             merged => return merged.map(|()| true),
@@ -317,11 +393,13 @@ impl Staging {
         Ok(false)
     }
 
+    /// Whether only missing names are restored.
     fn only_adds(&self) -> bool {
         self.existing == Existing::Keep
     }
 
-    /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first.
+    /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first, and give the
+    /// target its last attributes. A failure here no longer fails the restore.
     async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Placement::Exchange { old, keeps_quota } = &self.plan.placement else {
             return self.set_expiry(self.ino(), top.expiry).await;
@@ -329,25 +407,46 @@ impl Staging {
         if self.only_adds() {
             return self.remove_old().await;
         }
-        let (ino, path) = (self.plan.parent.ino, &self.plan.path);
+
         let old_quota = steps::quota(&old.xattrs).unwrap_or_default();
-        let text = |quota: Quota| if quota.is_limited() { syntax::quota_text(quota) } else { "none".into() };
-        if old_quota != top.quota && (self.plan.is_backup || top.quota.is_limited()) {
-            let set = Command::SetQuota { ino, quota: top.quota };
-            let (old, new) = (text(old_quota), text(top.quota));
-            if !keeps_quota && (self.steps.has_restore_steps || self.steps.submit(set).await.is_ok()) {
-                (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
-            } else {
-                (self.warn)(&format!("the quota of {path} stays {old}; the restored directory had {new}"))
-            }
-        }
+        self.finish_quota(old_quota, top.quota, *keeps_quota).await;
         tokio::select! {
             () = self.remove_old() => {}
             () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal())),
         }
         self.set_time(top.mtime).await;
-        if ino != Ino::ROOT {
-            self.set_expiry(ino, top.expiry.or(self.plan.is_backup.then_some(ExpiryChange::Clear))).await;
+
+        let target = self.plan.parent.ino;
+        if target != Ino::ROOT {
+            // If a backup has no expiry for its directory, the target loses its own.
+            let default = self.plan.is_backup.then_some(ExpiryChange::Clear);
+            self.set_expiry(target, top.expiry.or(default)).await;
+        }
+    }
+
+    /// If the saved directory had another quota than the target, tell the user which one the target has now.
+    async fn finish_quota(&self, old: Quota, saved: Quota, keeps_quota: bool) {
+        let is_saved_known = self.plan.is_backup || saved.is_limited();
+        if old == saved || !is_saved_known {
+            return;
+        }
+        let is_replaced = if keeps_quota {
+            false
+        } else if self.steps.has_restore_steps {
+            // The entry that made the tree visible has set the quota.
+            true
+        } else {
+            self.steps.submit(Command::SetQuota { ino: self.plan.parent.ino, quota: saved }).await.is_ok()
+        };
+
+        let path = &self.plan.path;
+        let text = |quota: Quota| if quota.is_limited() { syntax::quota_text(quota) } else { "none".into() };
+        let old = text(old);
+        let new = text(saved);
+        if is_replaced {
+            (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
+        } else {
+            (self.warn)(&format!("the quota of {path} stays {old}; the restored directory had {new}"))
         }
     }
 
@@ -358,15 +457,16 @@ impl Staging {
         }
     }
 
-    /// After an exchange, the hidden directory has the old entries.
+    /// Remove the hidden directory, which has the old entries after an exchange.
     async fn remove_old(&self) {
-        let (Staging { hidden, hidden_path, steps, .. }, parent) = (self, self.plan.parent.ino);
-        let removed = if self.existing != Existing::Refuse {
-            remove_entry(&steps.client, parent, hidden).await
+        let Staging { hidden, hidden_path, steps, .. } = self;
+        let parent = self.plan.parent.ino;
+        let removed = if self.existing == Existing::Refuse {
+            // This restore may delete no files, so the directory goes only if it is empty.
+            let command = Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) };
+            steps.submit(command).await
         } else {
-            steps
-                .submit(Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) })
-                .await
+            remove_entry(&steps.client, parent, hidden).await
         };
         match removed {
             Ok(()) => {}
@@ -380,14 +480,10 @@ impl Staging {
         }
     }
 
-    /// After the removal of the hidden directory, which has changed the time of the one that contained it.
+    /// Set the time of the directory that contained the hidden one, whose removal has changed that time.
     async fn set_time(&self, mtime: Option<TimeChange>) {
         let changes = AttributeChanges { mtime, ..AttributeChanges::default() };
         let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
-    }
-
-    fn refused(&self, error: Error) -> Unpublished {
-        Unpublished { error, is_unknown: false }
     }
 
     /// Remove the hidden directory, unless `interrupted` comes first, and say what became of the path.
@@ -396,7 +492,8 @@ impl Staging {
         Unpublished { error, is_unknown }: Unpublished,
         interrupted: impl Future<Output = ()>,
     ) -> Error {
-        let (path, hidden_path) = (&self.plan.path, &self.hidden_path);
+        let path = &self.plan.path;
+        let hidden_path = &self.hidden_path;
         if is_unknown {
             let advice = match self.existing {
                 Existing::Replace => "Repeating this restore is safe",
@@ -409,64 +506,76 @@ impl Staging {
                 self.removal()
             ));
         }
-        let is_slow = async {
+
+        let warn_if_slow = async {
             tokio::time::sleep(SILENT_TIME).await;
             (self.warn)("deleting the unfinished copy; Ctrl-C leaves it");
             std::future::pending().await
         };
         let is_removed = tokio::select! {
             removed = self.remove_hidden() => removed.is_ok(),
-            () = is_slow => false,
+            () = warn_if_slow => false,
             () = interrupted => false,
         };
         let error = error.and(&format!("{path} was not changed"));
         if is_removed { error } else { error.and(&format!("delete the unfinished copy with {}", self.removal())) }
     }
 
-    /// The command that deletes the hidden directory.
+    /// The shell command with which the user can delete the hidden directory.
     fn removal(&self) -> String {
         format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))
     }
 
+    /// Remove the hidden directory with the unfinished tree.
     async fn remove_hidden(&self) -> Result<(), Failure> {
-        let (client, parent) = (&self.steps.client, &self.plan.parent);
-        let now = client.ask(ask::attributes(parent.ino)).await?;
+        let client = &self.steps.client;
+        let parent = &self.plan.parent;
+        let parent_now = client.ask(ask::attributes(parent.ino)).await?;
         remove_entry(client, parent.ino, &self.hidden).await?;
-        // Others may have changed the directory since the hidden one was created there.
-        if now.version == self.hidden.attributes.version {
+
+        // The parent gets its former time back, unless others have changed it since the hidden directory was created.
+        if parent_now.version == self.hidden.attributes.version {
             self.set_time(Some(TimeChange::To(parent.mtime))).await;
         }
         Ok(())
     }
 }
 
-/// A path with escapes as in `\xff`, for a command that the user will copy.
+/// Quote a path that has escapes as in `\xff`, for a command that the user will copy into bash.
 pub fn bash_word(escaped: &str) -> String {
     let is_plain = escaped.chars().all(|sign| sign.is_ascii_alphanumeric() || "/.-_".contains(sign));
     if is_plain { escaped.into() } else { format!("$'{escaped}'") }
 }
 
+async fn make_hidden(steps: &StepSender, location: &Location) -> Result<Attributes, Failure> {
+    let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
+    steps.make(location.clone(), NewNode::Directory, changes, Bytes::new()).await
+}
+
+/// The mode, the owner and the extended attributes of a live directory.
 async fn metadata(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
     let xattrs = match client.ask(ask::details(found.ino)).await {
         Ok(details) => details.xattrs,
-        // Such a node cannot exchange directories either.
+        // A node that lacks this query cannot exchange directories either, which `check_exchange` reports.
         Err(Failure::Refused(Refusal::Unsupported)) => Vec::new(),
         Err(failure) => return Err(failure),
     };
-    let (mode, uid, gid) = (Some(found.mode), Some(found.uid), Some(found.gid));
-    Ok(SavedAttributes { changes: AttributeChanges { mode, uid, gid, ..AttributeChanges::default() }, xattrs })
+    let changes = AttributeChanges {
+        mode: Some(found.mode),
+        uid: Some(found.uid),
+        gid: Some(found.gid),
+        ..AttributeChanges::default()
+    };
+    Ok(SavedAttributes { changes, xattrs })
 }
 
-/// Check that all nodes know the exchange, before anything is uploaded.
-async fn check_exchange(
-    steps: &StepSender,
-    Plan { path, placement, parent, .. }: &Plan,
-    free: &Name,
-) -> Result<(), Error> {
-    let command = Command::ExchangeEntries { directory: parent.ino, name: free.clone(), inner: parent.ino };
-    if matches!(placement, Placement::Exchange { .. })
-        && steps.submit(command).await == Err(Refusal::Unsupported.into())
-    {
+/// If the plan needs an exchange, check that all nodes know that command, before anything is uploaded. The trial names
+/// an entry that does not exist, `free_name`, so it is refused in any case. Only the reason matters.
+async fn check_exchange(steps: &StepSender, plan: &Plan, free_name: &Name) -> Result<(), Error> {
+    let Plan { path, placement: Placement::Exchange { .. }, parent, .. } = plan else { return Ok(()) };
+    let trial = Command::ExchangeEntries { directory: parent.ino, name: free_name.clone(), inner: parent.ino };
+    let result = steps.submit(trial).await;
+    if result == Err(Refusal::Unsupported.into()) {
         Err(Error::other(format!(
             "cannot restore {path}: this directory exists, and some nodes run a release before 0.2.0 that cannot exchange \
              directories; upgrade all nodes, or name a new directory"

@@ -1,4 +1,8 @@
-//! The commands that restore one inode. They are sent as root, because they set any owner, and quotas.
+//! The commands that restore one inode, and the meaning of the expiry and the quota among its saved attributes.
+//!
+//! A restore uses the commands [`RestoreStep`], which quotas do not refuse until the tree becomes visible. Otherwise a
+//! directory that fills more than half of its quota could not be replaced, because both trees exist for a while. If
+//! some nodes lack these commands, the ordinary ones are sent instead.
 
 use crate::backup::nightly::record::is_record;
 use crate::client::Client;
@@ -9,14 +13,15 @@ use crate::proxy::ask::Copied;
 use bytes::Bytes;
 use std::time::UNIX_EPOCH;
 
-/// What a backup notes for an inode that lived only with a session.
+/// The expiry that a backup stores for an ephemeral inode.
 pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
+/// Sends the commands of a restore.
 #[derive(Clone)]
 pub struct StepSender {
-    /// Acts as root.
+    /// Acts as root, because a restore sets any owner, and quotas.
     pub client: Client,
-    /// All nodes know [`Command::Restore`]. Before that, the ordinary commands are used, which quotas judge.
+    /// Whether all nodes know [`Command::Restore`].
     pub has_restore_steps: bool,
 }
 
@@ -25,6 +30,7 @@ impl StepSender {
         self.client.run(command).await
     }
 
+    /// Create an inode with these attributes. A regular file gets `data` as its content.
     pub async fn make(
         &self,
         at: Location,
@@ -32,21 +38,26 @@ impl StepSender {
         changes: AttributeChanges,
         data: Bytes,
     ) -> Result<Attributes, Failure> {
-        let (Location { parent, name }, length) = (at, data.len() as u32);
-        let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::Keep);
-        let command = match node {
-            _ if self.has_restore_steps => Command::Restore(RestoreStep::Make { parent, name, node, changes, length }),
-            NewNode::File => Command::Put { parent, name, expected, expiry, mode: 0, length },
-            _ => Command::Make { parent, name, node, mode: 0, umask: 0 },
+        let Location { parent, name } = at;
+        let length = data.len() as u32;
+        if self.has_restore_steps {
+            let step = RestoreStep::Make { parent, name, node, changes, length };
+            return self.client.execute(Command::Restore(step), data).await;
+        }
+
+        let command = if node == NewNode::File {
+            let only_if_missing = Expected::Version(LogIndex(0));
+            Command::Put { parent, name, expected: only_if_missing, expiry: ExpiryChange::Keep, mode: 0, length }
+        } else {
+            Command::Make { parent, name, node, mode: 0, umask: 0 }
         };
         let made: Attributes = self.client.execute(command, data).await?;
-        if !self.has_restore_steps {
-            self.set_attributes(made.ino, changes).await?;
-        }
+        self.set_attributes(made.ino, changes).await?;
         Ok(made)
     }
 
-    /// The same with a distant deadline before the data, so that no snapshot keeps what is to expire.
+    /// As [`StepSender::make`], for an inode that is to expire. Snapshots leave out such inodes. So the inode gets a
+    /// distant deadline before it gets its data, and a snapshot during the restore does not keep that data.
     pub async fn make_expiring(
         &self,
         at: Location,
@@ -59,6 +70,7 @@ impl StepSender {
         self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: YEAR_NS } }).await?;
         if !data.is_empty() {
             self.write(ino, 0, data).await?;
+            // The write has changed the times.
             self.set_attributes(ino, changes).await?;
         }
         Ok(ino)
@@ -74,7 +86,7 @@ impl StepSender {
         self.client.submit(command, data).await.map(drop)
     }
 
-    /// Give a file the data of one in a snapshot.
+    /// Give the file `to` the data of a file in a snapshot. One command may share only a part of it.
     pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
         let mut offset = 0;
         while from.allocated > 0 && offset < from.size {
@@ -102,20 +114,23 @@ impl StepSender {
         self.submit(Command::SetAttributes { ino, changes }).await
     }
 
-    /// All but the expiry and the records of nightly backups. They must come after the owner and the content, whose
-    /// changes remove capabilities.
+    /// Set all these attributes, except the expiry and the records of nightly backups. Call this after setting the
+    /// owner and the content, because changing those removes the attribute with the file's capabilities.
     pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
         for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires) && !is_record(name)) {
             let command = match AclKind::named(name) {
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
-                None => syntax::set_attribute(ino, name, value, XattrMode::Any)?.0,
+                None => {
+                    let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
+                    command
+                }
             };
             self.submit(command).await?;
         }
         Ok(())
     }
 
-    /// Remove what a new inode has inherited.
+    /// Remove the expiry and the access lists that a new inode has inherited from its directory.
     pub async fn disinherit(&self, &Attributes { ino, kind, .. }: &Attributes) -> Result<(), Failure> {
         self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
         let lists: &[AclKind] = match kind {
@@ -130,22 +145,25 @@ impl StepSender {
     }
 }
 
+/// Whether this is the name of that computed attribute, such as `user.keelfs.expires`.
 pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
     syntax::virtual_name(name).and_then(Virtual::named) == Some(which)
 }
 
-/// The expiry among these attributes. A backup has any Unix time there, also one that no user may set.
+/// The expiry among these attributes. A backup may have any Unix time there, also one that no user may set.
 pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
     let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
+    // The word `inside` marks an expiry that comes from a folder for temporary files.
     let inside = syntax::strip_inside(value);
-    match std::str::from_utf8(inside.unwrap_or(value)).ok().and_then(|text| text.parse().ok()) {
+    let digits = std::str::from_utf8(inside.unwrap_or(value)).ok();
+    match digits.and_then(|digits| digits.parse().ok()) {
         Some(unix_seconds @ 1..) if inside.is_some() => Ok(Some(ExpiryChange::InsideAt { unix_seconds })),
         Some(unix_seconds @ 1..) => Ok(Some(ExpiryChange::At { unix_seconds })),
         _ => syntax::parse_expires(value).map(Some),
     }
 }
 
-/// Whether a file with this expiry is due already.
+/// Whether a file with this expiry is due already. An ephemeral file does not count.
 pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
     let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
@@ -154,7 +172,8 @@ pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
     unix_seconds <= now && expiry != EPHEMERAL
 }
 
-/// An ephemeral file still stays away: it would claim that its program runs.
+/// Remove the deadline from these attributes, for `--no-expiry`. An ephemeral file keeps its mark, so that it is still
+/// left out: its presence would claim that its program runs.
 pub fn drop_expiry(xattrs: &mut Vec<(Bytes, Bytes)>) {
     if expiry(xattrs) != Ok(EPHEMERAL) {
         xattrs.retain(|(name, value)| !is_virtual(name, Virtual::Expires) || value == "0");

@@ -1,4 +1,7 @@
-//! The tasks of a restore that are in flight. Their number and their data are bounded.
+//! The tasks of a restore that are in flight.
+//!
+//! Each command waits for a round of Raft, so a restore runs a task for each of many members at a time. The number of
+//! these tasks and the total of their data are bounded, so that a large archive is not read into memory.
 
 use crate::client::{Error, ErrorKind};
 use crate::proxy::Failure;
@@ -11,22 +14,33 @@ const BYTES_MAX: usize = 32 << 20;
 
 /// Why a member cannot be restored.
 pub struct Failed {
-    /// In the archive.
+    /// The path of the member in the archive.
     pub path: Vec<u8>,
     pub why: Error,
 }
 
-/// Tasks have numbers in the order of their start. A task may wait for earlier ones only. So the oldest one always
-/// ends, and its failure is seen before the tasks that wait for it in vain. Dropping this cancels all of them.
+/// The tasks in flight. They have numbers in the order of their start. Dropping this cancels all of them.
+///
+/// A task may wait only for earlier tasks, and results are collected oldest first. So the oldest task always ends, and
+/// its failure is seen before the tasks that wait for it in vain.
 #[derive(Default)]
 pub struct Tasks {
-    running: VecDeque<(AbortOnDropHandle<Result<(), Failed>>, usize)>,
-    /// The number of the oldest one.
+    /// Oldest first.
+    running: VecDeque<Task>,
+    /// The number of the oldest task.
     first: u64,
+    /// The data of all running tasks.
     bytes: usize,
 }
 
-/// The end of a path, for a message. Whole paths would take memory with the square of a tree's depth.
+struct Task {
+    handle: AbortOnDropHandle<Result<(), Failed>>,
+    /// The size of the data that the task holds.
+    bytes: usize,
+}
+
+/// The end of a path, for a message. Keeping whole paths would take memory that grows with the square of a tree's
+/// depth.
 pub fn shortened(path: &[u8]) -> Vec<u8> {
     const SHOWN_BYTES_MAX: usize = 300;
     match path.len().checked_sub(SHOWN_BYTES_MAX) {
@@ -40,10 +54,12 @@ impl Failed {
         Failed { path: shortened(path), why: Error::other(why) }
     }
 
+    /// The error for a hard link whose file is missing.
     pub fn link(path: &[u8], to: &[u8]) -> Failed {
         Failed::because(path, format!("it is a link to {}, and no such file comes before it", to.escape_ascii()))
     }
 
+    /// The error for the user, which names the archive and the member.
     pub fn in_archive(self, archive: &str) -> Error {
         let why = match self.why.kind() {
             ErrorKind::Unsupported => self.why.and("if some nodes run an earlier release, upgrade them first"),
@@ -61,24 +77,29 @@ impl Tasks {
         bytes: usize,
         task: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Result<u64, Failed> {
-        let is_full = |tasks: &Tasks| tasks.running.len() >= TASKS_MAX || tasks.bytes + bytes > BYTES_MAX;
-        while self.running.front().is_some_and(|(oldest, _)| oldest.is_finished() || is_full(self)) {
+        // Collect the tasks that have ended, and wait for further ones while there is no space.
+        while let Some(oldest) = self.running.front() {
+            let is_full = self.running.len() >= TASKS_MAX || self.bytes + bytes > BYTES_MAX;
+            if !oldest.handle.is_finished() && !is_full {
+                break;
+            }
             self.wait_for(self.first).await?;
         }
+
         let path = shortened(&path);
         let task = async move { task.await.map_err(|failure| Failed { path, why: failure.into() }) };
-        self.running.push_back((AbortOnDropHandle::new(tokio::spawn(task)), bytes));
+        self.running.push_back(Task { handle: AbortOnDropHandle::new(tokio::spawn(task)), bytes });
         self.bytes += bytes;
         Ok(self.first + self.running.len() as u64 - 1)
     }
 
     /// Wait until this task and all earlier ones have ended.
     pub async fn wait_for(&mut self, number: u64) -> Result<(), Failed> {
-        while self.first <= number
-            && let Some((oldest, bytes)) = self.running.pop_front()
-        {
-            (self.first, self.bytes) = (self.first + 1, self.bytes - bytes);
-            oldest.await.unwrap_or_else(|why| Err(Failed::because(b"", why.to_string())))?;
+        while self.first <= number {
+            let Some(oldest) = self.running.pop_front() else { break };
+            self.first += 1;
+            self.bytes -= oldest.bytes;
+            oldest.handle.await.unwrap_or_else(|why| Err(Failed::because(b"", why.to_string())))?;
         }
         Ok(())
     }

@@ -1,7 +1,10 @@
 //! Creates the members of archives below a hidden directory, many at a time.
 //!
+//! Each member becomes a [task](super::tasks). For example, an archive has the directory `d`, and then the file `d/f`.
+//! Both tasks start at once, but the second one waits until the first has learned the inode number of `d`.
+//!
 //! The names that were created are kept in memory. So members may come in any order, and the nodes are never asked for
-//! a path: no name in an archive can lead anywhere else. Each member is a [task](super::tasks). These rules order them:
+//! a path: no name in an archive can lead out of the hidden directory. These rules order the tasks:
 //!
 //! 1. A task waits until the inodes that it needs exist: its directory, and the file to which it links or writes.
 //! 2. A file gets its times after its data.
@@ -14,7 +17,7 @@
 use super::steps::{self, EPHEMERAL, StepSender};
 use super::tasks::{Failed, Tasks, shortened};
 use crate::archive::{Item, ListedName, Member, MemberKind};
-use crate::client::{own_credentials, remove_entry};
+use crate::client::{Client, own_credentials, remove_entry};
 use crate::fs::syntax::Virtual;
 use crate::fs::*;
 use crate::limits::{EXCHANGED_NAME_BYTES, PATH_BYTES_MAX};
@@ -32,47 +35,56 @@ pub const ABOVE_QUOTA: &str =
 const TOO_DEEP: &str =
     "the directories that the archive lacks for it have a path of more than 4095 bytes; pack them too";
 
-/// The number of an inode, once it was created.
+/// The position of the hidden directory in [`Upload::directories`].
+const TOP: usize = 0;
+
+/// The number of an inode. The task that creates the inode sets it, and other tasks can wait for it.
 type Created = Arc<SetOnce<Ino>>;
 
-/// The attributes of an inode.
+/// The attributes that a restored inode gets.
 #[derive(Clone, Default)]
 pub struct SavedAttributes {
+    /// The mode, the owner and the times.
     pub changes: AttributeChanges,
     pub xattrs: Vec<(Bytes, Bytes)>,
 }
 
-/// What the saved directory gets only when it is visible.
+/// Those attributes of the saved directory that the target gets only when the tree becomes visible.
 pub struct Top {
     pub quota: Quota,
     pub expiry: Option<ExpiryChange>,
     pub mtime: Option<TimeChange>,
 }
 
-/// More than this would be refused at the end.
+/// How much more an upload may create. With more, the step that makes the tree visible would be refused.
 #[derive(Clone, Copy)]
 pub struct Headroom {
-    /// Of the names directly in the target, as `fs::exchange` counts them.
+    /// For the names directly in the target. Each counts for its length and [`EXCHANGED_NAME_BYTES`].
     pub name_bytes: usize,
     pub files: u64,
     pub bytes: u64,
 }
 
+/// Fills the hidden directory. Call [`Upload::add`] for each item, [`Upload::end_archive`] after each archive, and
+/// [`Upload::finish`] after the last one.
 pub struct Upload {
     steps: StepSender,
     tasks: Tasks,
-    /// The first one is the hidden directory. Those that were removed stay here, as in `files`.
+    /// All directories so far, including those that were removed again. The first one is the hidden directory.
     directories: Vec<Directory>,
+    /// All other inodes so far, including those that were removed again.
     files: Vec<File>,
-    /// The file whose data is being read.
     open: Option<OpenFile>,
+    /// `None`: the limits are checked only when the tree becomes visible.
     headroom: Option<Headroom>,
 }
 
+/// What a name refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Child {
+    /// A position in [`Upload::directories`].
     Directory(usize),
-    /// Anything else.
+    /// A position in [`Upload::files`].
     File(usize),
 }
 
@@ -81,20 +93,28 @@ struct Directory {
     /// Only for messages.
     path: Vec<u8>,
     entries: HashMap<Box<[u8]>, Child>,
+    /// What the directory gets after the last archive.
     metadata: SavedAttributes,
 }
 
+/// Any inode that is no directory.
 struct File {
     ino: Created,
+    /// The number of the newest task that creates, completes or links this inode.
     last_task: u64,
+    /// The size of its data, which counts for quotas.
     bytes: u64,
     expiry: Option<ExpiryChange>,
 }
 
+/// The file whose data is being read from the archive.
 struct OpenFile {
+    /// A position in [`Upload::files`].
     file: usize,
     path: Vec<u8>,
+    /// What the file gets after its data.
     metadata: SavedAttributes,
+    /// The tasks that write its data.
     writes: TaskTracker,
 }
 
@@ -102,12 +122,12 @@ struct OpenFile {
 struct NewName {
     parent: Created,
     name: Name,
-    /// A file still has it.
+    /// An earlier file still has the name.
     is_taken: bool,
 }
 
 impl SavedAttributes {
-    /// Of a directory that the archive does not describe.
+    /// The attributes for a directory that the archive does not describe.
     pub fn of_new_directory() -> SavedAttributes {
         let Credentials { uid, gid } = own_credentials();
         let changes =
@@ -116,12 +136,20 @@ impl SavedAttributes {
     }
 
     fn of(member: &Member) -> SavedAttributes {
-        let (mode, uid, gid) = (Some(member.mode), Some(member.uid), Some(member.gid));
-        let (atime, mtime) = (Some(TimeChange::To(member.atime)), Some(TimeChange::To(member.mtime)));
-        SavedAttributes {
-            changes: AttributeChanges { mode, uid, gid, size: None, atime, mtime },
-            xattrs: member.xattrs.clone(),
-        }
+        let changes = AttributeChanges {
+            mode: Some(member.mode),
+            uid: Some(member.uid),
+            gid: Some(member.gid),
+            size: None,
+            atime: Some(TimeChange::To(member.atime)),
+            mtime: Some(TimeChange::To(member.mtime)),
+        };
+        SavedAttributes { changes, xattrs: member.xattrs.clone() }
+    }
+
+    /// The memory that the values of the extended attributes take.
+    fn xattr_bytes(&self) -> usize {
+        self.xattrs.iter().map(|(_, value)| value.len()).sum()
     }
 
     pub async fn apply(&self, steps: &StepSender, ino: Ino) -> Result<(), Failure> {
@@ -131,6 +159,7 @@ impl SavedAttributes {
 }
 
 impl NewName {
+    /// Wait until the directory exists, and remove the file that still has the name.
     async fn cleared(self, steps: &StepSender) -> Result<Location, Failure> {
         let location = Location { parent: *self.parent.wait().await, name: self.name };
         if self.is_taken {
@@ -141,13 +170,14 @@ impl NewName {
 }
 
 impl Upload {
-    /// `metadata`: what the hidden directory gets unless an archive describes it.
+    /// `metadata` is what the hidden directory gets unless an archive describes it.
     pub fn new(steps: StepSender, hidden: Ino, metadata: SavedAttributes, headroom: Option<Headroom>) -> Upload {
         let top =
             Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
         Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
     }
 
+    /// Start the tasks for the next item of an archive.
     pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
         let (member, data) = match item {
             Item::Data { offset, bytes } => return self.write(offset, bytes).await,
@@ -156,7 +186,7 @@ impl Upload {
         self.close_file().await?;
         let node = match &member.kind {
             MemberKind::Directory { names } => {
-                let directory = self.directory(&member.path, true).await?;
+                let directory = self.ensure_directory(&member.path, IfFile::Replace).await?;
                 self.directories[directory].metadata = SavedAttributes::of(&member);
                 return self.keep_only(directory, names.as_deref()).await;
             }
@@ -167,10 +197,10 @@ impl Upload {
             MemberKind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
             MemberKind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
         };
-        self.make(member, node, data).await
+        self.make_file(member, node, data).await
     }
 
-    /// Add an inode of a snapshot, which has no deadline unless it is a directory.
+    /// Add a copy of an inode of a snapshot, which shares its data. Only a directory can have a deadline there.
     pub async fn share(
         &mut self,
         path: Vec<u8>,
@@ -179,28 +209,31 @@ impl Upload {
         metadata: SavedAttributes,
     ) -> Result<(), Failed> {
         if node == NewNode::Directory {
-            let directory = self.directory(&path, true).await?;
+            let directory = self.ensure_directory(&path, IfFile::Replace).await?;
             self.directories[directory].metadata = metadata;
             return Ok(());
         }
-        let (file, ino) = (self.files.len(), Created::default());
-        self.files.push(File { ino: ino.clone(), last_task: 0, bytes: source.allocated, expiry: None });
-        let (new_name, steps) = (self.name_file(&path, file).await?, self.steps.clone());
-        let length = metadata.xattrs.iter().map(|(_, value)| value.len()).sum();
+        let ino = Created::default();
+        let file = self.push_file(ino.clone(), source.allocated, None);
+        let new_name = self.name_file(&path, file).await?;
+
+        let task_bytes = metadata.xattr_bytes();
+        let steps = self.steps.clone();
         let task = async move {
-            let made = steps.make(new_name.cleared(&steps).await?, node, metadata.changes, Bytes::new()).await?.ino;
+            let at = new_name.cleared(&steps).await?;
+            let made = steps.make(at, node, metadata.changes, Bytes::new()).await?.ino;
             let _ = ino.set(made);
             steps.share(&source, made).await?;
             steps.set_xattrs(made, &metadata.xattrs).await
         };
-        self.files[file].last_task = self.tasks.start(path, length, task).await?;
+        self.files[file].last_task = self.tasks.start(path, task_bytes, task).await?;
         Ok(())
     }
 
-    /// Add another name of a file in the live tree.
+    /// Add another name of a file in the live tree, which has so many bytes of data.
     pub async fn link_to_live(&mut self, path: &[u8], ino: Ino, bytes: u64) -> Result<(), Failed> {
-        self.files.push(File { ino: Arc::new(SetOnce::from(ino)), last_task: 0, bytes, expiry: None });
-        self.add_name(path, self.files.len() - 1).await
+        let file = self.push_file(Arc::new(SetOnce::from(ino)), bytes, None);
+        self.add_name(path, file).await
     }
 
     /// Wait until everything is created. The next archive then changes the tree.
@@ -209,9 +242,10 @@ impl Upload {
         self.tasks.wait_for_all().await
     }
 
-    /// After the last archive: how many files will be deleted again at once.
+    /// After the last archive: how many of the restored files have expired, and so will be deleted again at once.
     pub fn expired_files(&self) -> usize {
-        let (mut left, mut expired) = (vec![Child::Directory(0)], 0);
+        let mut expired = 0;
+        let mut left = vec![Child::Directory(TOP)];
         while let Some(child) = left.pop() {
             match child {
                 Child::Directory(directory) => left.extend(self.directories[directory].entries.values()),
@@ -221,66 +255,107 @@ impl Upload {
         expired
     }
 
-    /// After the last archive: give the directories their attributes, and let files expire as they would have.
+    // --- after the last archive
+
+    /// Give the directories their attributes, and let files expire as they would have.
     pub async fn finish(mut self) -> Result<Top, Failed> {
-        let (mut left, mut deadlines) = (vec![0], HashMap::new());
-        let SavedAttributes { changes: AttributeChanges { mtime, .. }, xattrs: ref mut top } =
-            self.directories[0].metadata;
-        let (quota, expiry) = (steps::quota(top).map_err(invalid(b""))?, steps::expiry(top).map_err(invalid(b""))?);
-        top.retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
-        while let Some(at) = left.pop() {
-            let Directory { ino, path, entries, metadata } = &mut self.directories[at];
-            let (ino, metadata, steps) = (*ino.wait().await, std::mem::take(metadata), self.steps.clone());
-            deadlines.extend(steps::expiry(&metadata.xattrs).map_err(invalid(path))?.map(|expiry| (ino, expiry)));
-            let mut ephemeral = Vec::new();
-            for (name, entry) in entries.iter() {
-                match *entry {
-                    Child::File(file) if self.files[file].expiry == EPHEMERAL => ephemeral.extend(Name::new(name)),
+        let top = self.take_top()?;
+        let deadlines = self.finish_directories().await?;
+        self.tasks.wait_for_all().await?;
+
+        for (ino, expiry) in deadlines {
+            let steps = self.steps.clone();
+            let task = async move { steps.submit(Command::SetExpiry { ino, expiry }).await };
+            self.tasks.start(Vec::new(), 0, task).await?;
+        }
+        self.tasks.wait_for_all().await?;
+        Ok(top)
+    }
+
+    /// Take the quota and the expiry out of the attributes that the hidden directory gets.
+    fn take_top(&mut self) -> Result<Top, Failed> {
+        let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
+        let quota = steps::quota(xattrs).map_err(invalid(b""))?;
+        let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
+        xattrs
+            .retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
+        Ok(Top { quota, expiry, mtime: changes.mtime })
+    }
+
+    /// Start a task for each directory, which removes its ephemeral files and sets its attributes. Returns the
+    /// deadlines of all inodes that remain.
+    async fn finish_directories(&mut self) -> Result<HashMap<Ino, ExpiryChange>, Failed> {
+        let mut deadlines = HashMap::new();
+        let mut left = vec![TOP];
+        while let Some(position) = left.pop() {
+            let directory = &mut self.directories[position];
+            let ino = *directory.ino.wait().await;
+            let metadata = std::mem::take(&mut directory.metadata);
+            if let Some(expiry) = steps::expiry(&metadata.xattrs).map_err(invalid(&directory.path))? {
+                deadlines.insert(ino, expiry);
+            }
+
+            let mut ephemeral_names = Vec::new();
+            for (name, child) in &directory.entries {
+                match *child {
                     Child::Directory(below) => left.push(below),
                     Child::File(file) => {
-                        deadlines.extend(self.files[file].ino.get().copied().zip(self.files[file].expiry))
+                        let file = &self.files[file];
+                        if file.expiry == EPHEMERAL {
+                            ephemeral_names.extend(Name::new(name).ok());
+                        } else if let (Some(file_ino), Some(expiry)) = (file.ino.get(), file.expiry) {
+                            deadlines.insert(*file_ino, expiry);
+                        }
                     }
                 }
             }
+
+            let steps = self.steps.clone();
             let task = async move {
-                for name in ephemeral {
+                for name in ephemeral_names {
                     steps.unlink(Location { parent: ino, name }).await?;
                 }
                 metadata.apply(&steps, ino).await
             };
-            self.tasks.start(path.clone(), 0, task).await?;
+            self.tasks.start(directory.path.clone(), 0, task).await?;
         }
-        self.tasks.wait_for_all().await?;
-        for (ino, expiry) in deadlines {
-            let steps = self.steps.clone();
-            self.tasks
-                .start(Vec::new(), 0, async move { steps.submit(Command::SetExpiry { ino, expiry }).await })
-                .await?;
-        }
-        self.tasks.wait_for_all().await?;
-        Ok(Top { quota, expiry, mtime })
+        Ok(deadlines)
     }
 
     // --- files
 
-    /// `data`: all of a file's content; `None`: it follows.
-    async fn make(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
-        let (file, ino, mut metadata) = (self.files.len(), Created::default(), SavedAttributes::of(&member));
+    /// Remember a file, and return its position.
+    fn push_file(&mut self, ino: Created, bytes: u64, expiry: Option<ExpiryChange>) -> usize {
+        self.files.push(File { ino, last_task: 0, bytes, expiry });
+        self.files.len() - 1
+    }
+
+    /// Create anything but a directory. `data` is the whole content of a regular file. Without it, the content follows.
+    async fn make_file(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
+        let mut metadata = SavedAttributes::of(&member);
         let Member { path, kind, .. } = member;
         let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;
-        let mut bytes = 0;
-        if let MemberKind::File(content) = kind {
-            bytes = content.data().iter().map(|data| data.length).sum();
-            if data.is_none() {
-                let later = SavedAttributes { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
-                self.open = Some(OpenFile { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
-                metadata.changes.size = Some(content.size);
-            }
+        let data_bytes = match &kind {
+            MemberKind::File(content) => content.data().iter().map(|segment| segment.length).sum(),
+            _ => 0,
+        };
+        let ino = Created::default();
+        let file = self.push_file(ino.clone(), data_bytes, expiry);
+
+        // A file whose content follows is created with its full size, because it may end with a hole. After the
+        // content, it gets its times again, and its extended attributes.
+        if let MemberKind::File(content) = kind
+            && data.is_none()
+        {
+            let later = SavedAttributes { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
+            self.open = Some(OpenFile { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
+            metadata.changes.size = Some(content.size);
         }
-        self.files.push(File { ino: ino.clone(), last_task: 0, bytes, expiry });
-        let (new_name, steps, data) =
-            (self.name_file(&path, file).await?, self.steps.clone(), data.unwrap_or_default());
-        let length = data.len() + metadata.xattrs.iter().map(|(_, value)| value.len()).sum::<usize>();
+        let new_name = self.name_file(&path, file).await?;
+
+        let data = data.unwrap_or_default();
+        let task_bytes = data.len() + metadata.xattr_bytes();
+        let steps = self.steps.clone();
         let task = async move {
             let at = new_name.cleared(&steps).await?;
             let made = match expiry {
@@ -290,21 +365,26 @@ impl Upload {
             let _ = ino.set(made);
             steps.set_xattrs(made, &metadata.xattrs).await
         };
-        self.files[file].last_task = self.tasks.start(path, length, task).await?;
+        self.files[file].last_task = self.tasks.start(path, task_bytes, task).await?;
         Ok(())
     }
 
+    /// Write a piece of the open file.
     async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), Failed> {
         let Some(OpenFile { file, path, writes, .. }) = &self.open else { return Ok(()) };
-        let (ino, steps, length) = (self.files[*file].ino.clone(), self.steps.clone(), data.len());
+        let task_bytes = data.len();
+        let ino = self.files[*file].ino.clone();
+        let steps = self.steps.clone();
         let task = writes.track_future(async move { steps.write(*ino.wait().await, offset, data).await });
-        self.tasks.start(path.clone(), length, task).await.map(drop)
+        self.tasks.start(path.clone(), task_bytes, task).await.map(drop)
     }
 
+    /// If a file is open, give it its attributes as soon as all its writes have ended.
     async fn close_file(&mut self) -> Result<(), Failed> {
         let Some(OpenFile { file, path, metadata, writes }) = self.open.take() else { return Ok(()) };
-        let (ino, steps) = (self.files[file].ino.clone(), self.steps.clone());
         writes.close();
+        let ino = self.files[file].ino.clone();
+        let steps = self.steps.clone();
         let task = async move {
             writes.wait().await;
             metadata.apply(&steps, *ino.wait().await).await
@@ -313,6 +393,7 @@ impl Upload {
         Ok(())
     }
 
+    /// Add `path` as another name of the earlier file `to`.
     pub async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
         let Some(Child::File(file)) = self.find(to) else { return Err(Failed::link(path, to)) };
         // tar writes a file that it was given twice as a link to itself.
@@ -326,9 +407,14 @@ impl Upload {
     }
 
     async fn add_name(&mut self, path: &[u8], file: usize) -> Result<(), Failed> {
-        let (new_name, ino, steps) =
-            (self.name_file(path, file).await?, self.files[file].ino.clone(), self.steps.clone());
-        let task = async move { steps.link(*ino.wait().await, new_name.cleared(&steps).await?).await };
+        let new_name = self.name_file(path, file).await?;
+        let ino = self.files[file].ino.clone();
+        let steps = self.steps.clone();
+        let task = async move {
+            let ino = *ino.wait().await;
+            let at = new_name.cleared(&steps).await?;
+            steps.link(ino, at).await
+        };
         self.files[file].last_task = self.tasks.start(path.into(), 0, task).await?;
         Ok(())
     }
@@ -336,26 +422,33 @@ impl Upload {
     // --- names
 
     fn find(&self, path: &[u8]) -> Option<Child> {
-        path.split(|byte| *byte == b'/').try_fold(Child::Directory(0), |at, name| match at {
-            Child::Directory(directory) => self.directories[directory].entries.get(name).copied(),
-            Child::File(_) => None,
-        })
+        let mut at = Child::Directory(TOP);
+        for name in path.split(|byte| *byte == b'/') {
+            let Child::Directory(directory) = at else { return None };
+            at = *self.directories[directory].entries.get(name)?;
+        }
+        Some(at)
     }
 
+    /// Enter a file at this path in memory, and create the directories above it.
     async fn name_file(&mut self, path: &[u8], file: usize) -> Result<NewName, Failed> {
-        let above = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
-        let parent = self.directory(&path[..above], false).await?;
-        self.name(parent, path, Child::File(file)).await
+        let parent_end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        let parent = self.ensure_directory(&path[..parent_end], IfFile::Fail).await?;
+        self.enter(parent, path, Child::File(file)).await
     }
 
-    /// The directory at this path. It is created, with those above it. `replaces`: even if a file has that path.
-    async fn directory(&mut self, path: &[u8], replaces: bool) -> Result<usize, Failed> {
-        let (mut at, mut end) = (0, 0);
+    /// The position of the directory at this path. It is created if it is missing, and so are those above it.
+    async fn ensure_directory(&mut self, path: &[u8], if_file: IfFile) -> Result<usize, Failed> {
+        let mut at = TOP;
+        // `path[..end]` is the path up to and including `name`.
+        let mut end = 0;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            end += usize::from(end > 0) + name.len();
+            let slash = usize::from(end > 0);
+            end += slash + name.len();
+            let may_replace_file = if_file == IfFile::Replace && end == path.len();
             at = match self.directories[at].entries.get(name) {
                 Some(Child::Directory(below)) => *below,
-                Some(Child::File(_)) if !replaces || end < path.len() => {
+                Some(Child::File(_)) if !may_replace_file => {
                     return Err(Failed::because(
                         &path[..end],
                         "it is a file or a symbolic link, and the archive has names below it",
@@ -369,14 +462,16 @@ impl Upload {
     }
 
     async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
-        let (directory, ino, metadata) =
-            (self.directories.len(), Created::default(), SavedAttributes::of_new_directory());
+        let directory = self.directories.len();
+        let ino = Created::default();
+        let metadata = SavedAttributes::of_new_directory();
         self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
-        let (new_name, steps) = (self.name(parent, path, Child::Directory(directory)).await?, self.steps.clone());
+        let new_name = self.enter(parent, path, Child::Directory(directory)).await?;
+
+        let steps = self.steps.clone();
         let task = async move {
-            let made = steps
-                .make(new_name.cleared(&steps).await?, NewNode::Directory, AttributeChanges::default(), Bytes::new())
-                .await?;
+            let at = new_name.cleared(&steps).await?;
+            let made = steps.make(at, NewNode::Directory, AttributeChanges::default(), Bytes::new()).await?;
             let _ = ino.set(made.ino);
             Ok(())
         };
@@ -384,19 +479,21 @@ impl Upload {
         Ok(directory)
     }
 
-    /// Give the last name of this path to an entry.
-    async fn name(&mut self, parent: usize, path: &[u8], entry: Child) -> Result<NewName, Failed> {
+    /// Enter a child into its parent in memory, under the last name of this path. The caller's task creates the name.
+    async fn enter(&mut self, parent: usize, path: &[u8], child: Child) -> Result<NewName, Failed> {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
-        let old = self.directories[parent].entries.insert(name.into(), entry);
+        let old = self.directories[parent].entries.insert(name.into(), child);
         if old.is_some() {
+            // What the old child has used is not given back, so the headroom would be too small from now on.
             self.headroom = None;
         }
-        self.spend(parent, name, entry).map_err(|why| Failed::because(path, why))?;
+        self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
         self.vacate(parent, valid, old).await
     }
 
-    /// Wait until the old entry of a name may be removed. A directory is removed here, with its content.
+    /// Prepare a name for its next use. If the `old` child is a file, wait until a task may remove it. If it is a
+    /// directory, remove it here, with its content.
     async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<NewName, Failed> {
         let parent = self.directories[parent].ino.clone();
         match old {
@@ -404,41 +501,37 @@ impl Upload {
             Some(Child::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
             Some(Child::Directory(directory)) => {
                 self.tasks.wait_for_all().await?;
-                let (Directory { ino, path, .. }, client) = (&self.directories[directory], &self.steps.client);
-                let removed = async {
-                    let entry = DirectoryEntry {
-                        name: name.clone(),
-                        cookie: 0,
-                        attributes: client.ask(ask::attributes(*ino.wait().await)).await?,
-                    };
-                    remove_entry(client, *parent.wait().await, &entry).await
-                };
-                removed.await.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
+                let Directory { ino, path, .. } = &self.directories[directory];
+                let removed = remove_directory(&self.steps.client, &parent, &name, ino).await;
+                removed.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
             }
         }
         Ok(NewName { parent, name, is_taken: matches!(old, Some(Child::File(_))) })
     }
 
-    /// An increment lists the names of a directory. All others were deleted.
+    /// If an increment lists the `names` of a directory, remove all its other entries: they were deleted.
     async fn keep_only(&mut self, directory: usize, names: Option<&[ListedName]>) -> Result<(), Failed> {
         let Some(names) = names else { return Ok(()) };
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
         let deleted: Vec<_> =
             self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
-        for (name, old) in deleted.into_iter().filter_map(|(name, old)| Some((Name::new(&name).ok()?, old))) {
-            let (new_name, steps) = (self.vacate(directory, name, Some(old)).await?, self.steps.clone());
-            let path = self.directories[directory].path.clone();
-            self.tasks.start(path, 0, async move { new_name.cleared(&steps).await.map(drop) }).await?;
+        for (name, old) in deleted {
+            let Ok(name) = Name::new(&name) else { continue };
+            let vacated = self.vacate(directory, name, Some(old)).await?;
+            let steps = self.steps.clone();
+            let task = async move { vacated.cleared(&steps).await.map(drop) };
+            self.tasks.start(self.directories[directory].path.clone(), 0, task).await?;
         }
         Ok(())
     }
 
-    fn spend(&mut self, parent: usize, name: &[u8], entry: Child) -> Result<(), &'static str> {
+    /// Subtract a new name from the headroom. The error says which limit it exceeds.
+    fn use_headroom(&mut self, parent: usize, name: &[u8], child: Child) -> Result<(), &'static str> {
         let Some(Headroom { name_bytes, files, bytes }) = &mut self.headroom else { return Ok(()) };
-        if parent == 0 {
+        if parent == TOP {
             *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or(TOO_MANY_NAMES)?;
         }
-        if let Child::File(file) = entry {
+        if let Child::File(file) = child {
             *bytes = bytes.checked_sub(self.files[file].bytes).ok_or(ABOVE_QUOTA)?;
         }
         *files = files.checked_sub(1).ok_or(ABOVE_QUOTA)?;
@@ -446,6 +539,21 @@ impl Upload {
     }
 }
 
+/// What [`Upload::ensure_directory`] does if a file has the very path of the directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfFile {
+    Replace,
+    Fail,
+}
+
+/// Remove the directory `ino` with its content.
+async fn remove_directory(client: &Client, parent: &Created, name: &Name, ino: &Created) -> Result<(), Failure> {
+    let attributes = client.ask(ask::attributes(*ino.wait().await)).await?;
+    let entry = DirectoryEntry { name: name.clone(), cookie: 0, attributes };
+    remove_entry(client, *parent.wait().await, &entry).await
+}
+
+/// Makes the error for a member whose expiry or quota cannot be parsed.
 fn invalid(path: &[u8]) -> impl Fn(Refusal) -> Failed + '_ {
     |_| Failed::because(path, "its expiry or its quota is invalid")
 }
