@@ -1,4 +1,8 @@
-//! The client, and its calls by inode. The operations by path consist of these.
+//! The type [`Client`], and its calls by inode.
+//!
+//! Commands and most queries name inodes, and not paths. So each operation by path consists of a few of these calls.
+//! For example, removing `/a/b` is [`Client::locate`], which finds the inode of `/a`, and then [`Client::run`] with the
+//! command `Unlink`. Each call goes to the proxy with a deadline, and the proxy retries it until then.
 
 use super::error::{Error, Result};
 use super::path::TreePath;
@@ -28,23 +32,24 @@ const PAGE_ENTRIES: u32 = 1000;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) proxy: Proxy,
-    /// Answers the queries instead of the proxy.
+    /// If set, queries go to this view instead of the current state.
     view: Option<Arc<View>>,
     /// Where paths begin. A client whose root is in a snapshot is only for reading.
     pub(crate) root: Ino,
     /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
     pub(crate) timeout: Duration,
     credentials: Credentials,
-    /// For files and directories whose mode the caller does not choose.
+    /// Applies to new files and directories whose mode the caller does not choose.
     pub(crate) umask: u32,
     pub(super) queues: Arc<WriteQueues>,
-    /// Tasks that give back locks and views.
+    /// The tasks that give back locks and views in the background. [`Client::close`] waits for them.
     releases: TaskTracker,
 }
 
 /// A position in the listing of a directory.
 pub struct Pages {
     directory: Ino,
+    /// The cookie of the last entry that was read.
     after: u64,
 }
 
@@ -54,7 +59,7 @@ impl Pages {
     }
 }
 
-/// New files belong to the current user.
+/// The user and the group of this process, to whom new files belong.
 pub fn own_credentials() -> Credentials {
     Credentials { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
 }
@@ -70,7 +75,6 @@ impl Client {
     /// Public for the simulation, which has connections of its own.
     #[doc(hidden)]
     pub fn new(proxy: Proxy, timeout: Duration) -> Client {
-        let (queues, releases) = Default::default();
         Client {
             proxy,
             view: None,
@@ -78,8 +82,8 @@ impl Client {
             timeout,
             credentials: own_credentials(),
             umask: 0o022,
-            queues,
-            releases,
+            queues: Arc::default(),
+            releases: TaskTracker::new(),
         }
     }
 
@@ -88,20 +92,22 @@ impl Client {
         Client { proxy: self.proxy.sibling(), ..self.clone() }
     }
 
-    /// Give something back in the background. Without a runtime, the cluster takes it back after a while.
+    /// Run a task that gives back a lock or a view. Without a runtime, nothing is done, and the cluster takes these
+    /// back after a while.
     pub(super) fn release(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             self.releases.spawn_on(task, &runtime);
         }
     }
 
-    /// The session, for commands that must not be executed in a later one.
+    /// A sender for commands that must be executed in the current session, and not in a later one.
     pub(super) async fn sender(&self) -> Result<Sender, Failure> {
         let session = Box::pin(self.proxy.session(self.deadline())).await?;
         Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
     }
 
-    /// A client whose metadata are those of one log entry. Its contents must be read with [`Client::bytes`].
+    /// A client that answers queries from this view. Contents are of the view only if they are read with
+    /// [`Client::bytes`].
     pub(crate) fn as_of(&self, view: Arc<View>) -> Client {
         Client { view: Some(view), ..self.clone() }
     }
@@ -111,10 +117,12 @@ impl Client {
         Client { credentials: Credentials { uid: 0, gid: 0 }, ..self.clone() }
     }
 
+    /// The deadline for a call that begins now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
     }
 
+    /// Send a query, and return what its answer contains.
     pub(crate) async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(self.query(ask.query).await?)
     }
@@ -124,7 +132,7 @@ impl Client {
         typed(Box::pin(self.proxy.peek(ask.query, self.deadline())).await?)
     }
 
-    // Boxed: these futures are large, and each operation would contain them several times.
+    // The proxy's futures are boxed: they are large, and each operation would contain them several times.
     async fn query(&self, query: Query) -> Result<Answer, Failure> {
         match &self.view {
             Some(view) => Box::pin(view.query(query, self.deadline())).await,
@@ -142,19 +150,21 @@ impl Client {
         typed(self.submit(command, body).await?)
     }
 
+    /// Execute a command, and return its reply.
     pub(crate) async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
         match Box::pin(self.proxy.submit(self.credentials, command, body, self.deadline())).await {
-            // A command reads no data, so it is the response that was unreadable.
+            // A command reads no stored data, so its response was unreadable. The command may have been executed.
             Err(Failure::Damaged(_)) => Err(Failure::Unknown),
             reply => reply,
         }
     }
 
+    /// The inode at a path.
     pub(crate) async fn resolve(&self, path: &TreePath) -> Result<Attributes, Failure> {
         if self.root == Ino::ROOT {
             return self.ask(ask::resolve(path.as_bytes())).await;
         }
-        // A snapshot does not change between the steps.
+        // In a snapshot, look up one name after the other. A snapshot does not change between these steps.
         let mut at = self.ask(ask::attributes(self.root)).await?;
         for name in path.as_bytes().split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             at = self.ask(ask::lookup(at.ino, Name::new(name).or(Err(Refusal::Invalid))?)).await?;
@@ -170,7 +180,7 @@ impl Client {
         }
     }
 
-    /// The same. `None`: there is nothing.
+    /// As [`Client::resolve`], but a path that does not exist gives `None`.
     pub(crate) async fn find(&self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
         match self.resolve(path).await {
             Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
@@ -178,14 +188,16 @@ impl Client {
         }
     }
 
-    /// Make a call on the inode at a path. If another one has replaced it before the call, make it on that one.
+    /// Make a call on the inode at a path. If that inode is deleted before the call, look up the path again, and repeat
+    /// the call with the inode that has replaced it.
     pub(crate) async fn on_file<T, F>(&self, path: &TreePath, call: impl Fn(Attributes) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         let deadline = self.deadline();
         loop {
-            match call(self.resolve(path).await?).await {
+            let file = self.resolve(path).await?;
+            match call(file).await {
                 Err(Failure::Refused(Refusal::NoSuchInode)) if Instant::now() < deadline => {}
                 result => return result,
             }
@@ -204,19 +216,27 @@ impl Client {
         }
     }
 
-    /// The mode of a new file at this path. A default access list replaces the umask.
+    /// The mode of a new file at this path: `mode` without the bits of the umask. If the directory has a default access
+    /// list, the umask does not apply.
     pub(crate) async fn new_mode(&self, path: &TreePath, mode: u32) -> Result<u32> {
-        let Some((parent, _)) = path.split().filter(|_| mode & self.umask != 0) else { return Ok(mode) };
-        let name = AclKind::Default.name();
-        match async { self.xattr(self.resolve(&parent).await?.ino, name.into()).await }.await {
+        if mode & self.umask == 0 {
+            return Ok(mode);
+        }
+        let Some((parent, _)) = path.split() else { return Ok(mode) };
+        match self.default_acl(&parent).await {
             Ok(Some(_)) => Ok(mode),
-            // The write has the better message.
+            // After a refusal, the write will fail too, and has the better message.
             Ok(None) | Err(Failure::Refused(_)) => Ok(mode & !self.umask),
             Err(failure) => Err(Error::from(failure).during("write", path)),
         }
     }
 
-    /// Nodes of earlier releases have none.
+    async fn default_acl(&self, directory: &TreePath) -> Result<Option<Bytes>, Failure> {
+        let ino = self.resolve(directory).await?.ino;
+        self.xattr(ino, AclKind::Default.name().into()).await
+    }
+
+    /// The delegations of all mounts. Nodes of earlier releases have none.
     pub(crate) async fn delegations(&self) -> Result<Vec<crate::fs::DelegationEntry>, Failure> {
         match self.ask(ask::delegations()).await {
             Err(Failure::Refused(Refusal::Unsupported)) => Ok(Vec::new()),
@@ -242,10 +262,10 @@ impl Client {
 
     /// The entries of a directory, oldest first. Stops after the page that reaches `limit`.
     pub(crate) async fn entries(&self, directory: Ino, limit: usize) -> Result<Vec<DirectoryEntry>, Failure> {
-        let (mut all, mut pages) = (Vec::new(), Pages::of(directory));
-        while all.len() < limit
-            && let Some(page) = self.next_page(&mut pages).await?
-        {
+        let mut all = Vec::new();
+        let mut pages = Pages::of(directory);
+        while all.len() < limit {
+            let Some(page) = self.next_page(&mut pages).await? else { break };
             all.extend(page);
         }
         Ok(all)

@@ -1,4 +1,7 @@
-//! How a client finds its nodes and its keys.
+//! Connecting: how a client finds its nodes, its certificate and its cluster.
+//!
+//! The user names some nodes, for example with `KEELFS_NODES=keel1,keel2`. The client looks up their addresses,
+//! [asks them](super::probe) which cluster they belong to, and then learns the other members of that cluster.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -30,12 +33,12 @@ pub struct ConnectOptions {
 }
 
 impl Client {
-    /// Connect to the nodes in `KEELFS_NODES`, with the keys in `KEELFS_TLS` if that is set.
+    /// Connect to the nodes in `KEELFS_NODES`, with the certificate in `KEELFS_TLS` if that is set.
     pub async fn from_env() -> Result<Client> {
         ConnectOptions::new().connect().await
     }
 
-    /// Connect to these [nodes](ConnectOptions::nodes), with the keys in `KEELFS_TLS` if that is set.
+    /// Connect to these [nodes](ConnectOptions::nodes), with the certificate in `KEELFS_TLS` if that is set.
     pub async fn connect(nodes: &str) -> Result<Client> {
         ConnectOptions::new().nodes(nodes).connect().await
     }
@@ -64,7 +67,8 @@ impl ConnectOptions {
         ConnectOptions { nodes: Some(nodes.into()), ..self }
     }
 
-    /// The directory that `keelfs keys client` has created. Default: `KEELFS_TLS`; without that, no keys.
+    /// The certificate directory that `keelfs keys client` has created. Default: `KEELFS_TLS`; without that, the client
+    /// has no certificate.
     pub fn keys(self, directory: impl Into<PathBuf>) -> ConnectOptions {
         ConnectOptions { keys: Some(directory.into()), ..self }
     }
@@ -74,7 +78,8 @@ impl ConnectOptions {
         ConnectOptions { timeout: Some(timeout.min(TIMEOUT_MAX)), ..self }
     }
 
-    /// Connect. Fails if no node responds, if the nodes refuse the keys, or if they belong to different clusters.
+    /// Connect. Fails if no node responds, if the nodes refuse the certificate, or if they belong to different
+    /// clusters.
     pub async fn connect(self) -> Result<Client> {
         let timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
         let deadline = Instant::now() + timeout;
@@ -85,21 +90,25 @@ impl ConnectOptions {
             })?,
         };
         let keys = load_keys(self.keys.as_deref())?;
-        let nodes = timeout_at(deadline.into(), tokio::task::spawn_blocking(move || look_up(&names))).await;
-        let nodes = nodes.map_err(|_| Error::new(ErrorKind::Unavailable, "cannot look up the nodes in time"))?;
-        let nodes = nodes.map_err(|why| Error::other(format!("cannot look up the nodes: {why}")))??;
+        let nodes = look_up_until(names, deadline).await?;
+
+        // With the nil id, this client accepts nodes of any cluster.
         let any = proxy::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
         let chosen = match choose_cluster(&any, &nodes, keys.as_ref(), deadline).await? {
             Some(chosen) => {
-                chosen.warning.inspect(|warning| tracing::warn!("{warning}"));
+                if let Some(warning) = chosen.warning {
+                    tracing::warn!("{warning}");
+                }
                 chosen.client
             }
+            // The nodes are slow. Wait for the first one that answers, and use its cluster.
             None => {
                 let cluster = any.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
                 proxy::Client::with_keys(nodes, cluster, keys)?
             }
         };
-        // The only node that was named may fail at any moment.
+
+        // Learn the other members now, because the only node that was named may fail at any moment.
         chosen.learn_members(deadline.min(Instant::now() + MEMBERS_TIME)).await;
         Ok(Client::with_session(&chosen, &program(), timeout))
     }
@@ -111,22 +120,35 @@ fn program() -> String {
     path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect()
 }
 
+/// The nodes in `KEELFS_NODES`, if that is set.
 pub fn nodes_of_environment() -> Result<Option<NodeList>> {
     let text = std::env::var_os(NODES_VARIABLE).filter(|text| !text.is_empty());
     text.map(|text| parse(&text.to_string_lossy(), NODES_VARIABLE)).transpose()
 }
 
+/// Parse a list of nodes. `source` says in an error where the list comes from.
 fn parse(nodes: &str, source: &str) -> Result<NodeList> {
     nodes.parse().map_err(|why| Error::new(ErrorKind::InvalidInput, why).during("use", &source))
 }
 
-/// The addresses of these nodes. Blocks. A name that is unknown now may be known later, so that is `Unavailable`.
+/// As [`look_up`], on another thread, and with a deadline.
+async fn look_up_until(nodes: NodeList, deadline: Instant) -> Result<Vec<SocketAddr>> {
+    let task = tokio::task::spawn_blocking(move || look_up(&nodes));
+    match timeout_at(deadline.into(), task).await {
+        Ok(Ok(addresses)) => addresses,
+        Ok(Err(why)) => Err(Error::other(format!("cannot look up the nodes: {why}"))),
+        Err(_) => Err(Error::new(ErrorKind::Unavailable, "cannot look up the nodes in time")),
+    }
+}
+
+/// The addresses of these nodes. This blocks. A name that is unknown now may be known later, so its error is
+/// `Unavailable`.
 pub fn look_up(nodes: &NodeList) -> Result<Vec<SocketAddr>> {
     nodes.resolve_blocking().map_err(|why| Error::new(ErrorKind::Unavailable, why.to_string()))
 }
 
-/// The named directory of keys, or else that of the environment. The path is absolute, because the keys may be loaded
-/// again.
+/// The named certificate directory, or else that of the environment. The path is made absolute, because the certificate
+/// may be loaded again later.
 pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     let variable = || std::env::var_os(KEYS_VARIABLE).filter(|text| !text.is_empty()).map(PathBuf::from);
     let Some(dir) = named.map(Path::to_owned).or_else(variable) else { return Ok(None) };
@@ -134,7 +156,7 @@ pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     absolute.map(Some).map_err(|error| error.during("use the certificate in", &dir.display()))
 }
 
-/// The keys in that [directory](keys_directory).
+/// The certificate in the [certificate directory](keys_directory), if there is such a directory.
 pub fn load_keys(named: Option<&Path>) -> Result<Option<Keys>> {
     let keys = keys_directory(named)?.map(|dir| Keys::load(&dir)).transpose();
     keys.map_err(|why| Error::denied(&why, why.date_error()))

@@ -1,4 +1,8 @@
-//! What has changed since a snapshot. A node lists the names of all inodes that differ, and this file pairs them.
+//! What has changed since a snapshot.
+//!
+//! A node lists the names of all inodes that differ, once for the old tree and once for the new one. This file joins an
+//! old and a new name into a pair if they mean the same file. For example, the old name `/a` and the new name `/b` of
+//! one inode are a rename. A name that finds no partner was removed or created.
 
 use super::calls::Client;
 use super::error::Result;
@@ -16,7 +20,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Difference {
-    /// In the second tree; of what was removed, in the first one.
+    /// The path in the second tree. For something that was removed, the path in the first tree.
     pub path: PathBuf,
     /// How it differs.
     pub kind: DifferenceKind,
@@ -37,7 +41,8 @@ pub enum DifferenceKind {
         /// Its path in the first tree.
         from: PathBuf,
     },
-    /// It was written, or has another time, mode, owner or attribute. The entries and times of a directory do not count.
+    /// It was written, or has another time, mode, owner or attribute. The entries and times of a directory do not
+    /// count.
     Modified,
 }
 
@@ -68,44 +73,66 @@ impl Client {
     }
 }
 
-/// Each name joins at most one pair, so the order of the passes matters: the closest match comes first.
+/// A name in the old tree, and the name in the new tree that means the same file.
+struct Pair {
+    old: DifferingName,
+    new: DifferingName,
+}
+
+/// Turn the names of both trees into differences, sorted by path.
 fn paired(mut names: Vec<DifferingName>) -> Vec<Difference> {
+    // Each name joins at most one pair, so the order of the passes matters: the closest match comes first.
+    // The inode has the same name in the same directory. Its path may differ, if a directory above it has moved.
+    let stayed = take_pairs(&mut names, |name| (name.ino, name.parent, last_name(&name.path)));
+    // The inode has the same path, but in another directory.
+    let returned = take_pairs(&mut names, |name| (name.ino, name.path.clone()));
+    // The inode has another name.
+    let moved = take_pairs(&mut names, |name| name.ino);
+    // Editors and restores put a new inode in place of the old one: in the same directory, or at least at the same
+    // path.
+    let saved = take_pairs(&mut names, |name| (name.parent, last_name(&name.path), name.kind as u8));
+    let replaced = take_pairs(&mut names, |name| (name.path.clone(), name.kind as u8));
+
     let path = |name: &DifferingName| PathBuf::from(OsStr::from_bytes(&name.path));
     let difference = |name: &DifferingName, kind| Difference { path: path(name), kind, file: name.kind };
-    let last = |path: &Bytes| path.slice(path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)..);
-    // The path of these may differ, if a directory above them has moved.
-    let stayed = take_pairs(&mut names, |name| (name.ino, name.parent, last(&name.path)));
-    let returned = take_pairs(&mut names, |name| (name.ino, name.path.clone()));
-    let moved = take_pairs(&mut names, |name| name.ino);
-    // Editors and restores put a new inode in place of the old one.
-    let saved = take_pairs(&mut names, |name| (name.parent, last(&name.path), name.kind as u8));
-    let replaced = take_pairs(&mut names, |name| (name.path.clone(), name.kind as u8));
-    let modified = [&stayed, &returned, &moved, &saved, &replaced].into_iter().flatten();
-    let modified = modified.filter(|(old, new)| old.fingerprint != new.fingerprint);
-    let mut all: Vec<_> = modified.map(|(_, new)| difference(new, DifferenceKind::Modified)).collect();
-    all.extend(moved.iter().map(|(old, new)| difference(new, DifferenceKind::Renamed { from: path(old) })));
-    let alone = |name: &DifferingName| if name.is_new { DifferenceKind::Created } else { DifferenceKind::Removed };
-    all.extend(names.iter().map(|name| difference(name, alone(name))));
+    let mut all = Vec::new();
+    for Pair { old, new } in [&stayed, &returned, &moved, &saved, &replaced].into_iter().flatten() {
+        if old.fingerprint != new.fingerprint {
+            all.push(difference(new, DifferenceKind::Modified));
+        }
+    }
+    for Pair { old, new } in &moved {
+        all.push(difference(new, DifferenceKind::Renamed { from: path(old) }));
+    }
+    for unpaired in &names {
+        let kind = if unpaired.is_new { DifferenceKind::Created } else { DifferenceKind::Removed };
+        all.push(difference(unpaired, kind));
+    }
     all.sort_by(|a, b| (a.path.as_os_str(), &a.kind).cmp(&(b.path.as_os_str(), &b.kind)));
     all
 }
 
+/// The end of a path, from its last slash on.
+fn last_name(path: &Bytes) -> Bytes {
+    let slash = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+    path.slice(slash..)
+}
+
 /// Remove and return the pairs of an old and a new name with the same key.
-fn take_pairs<K: Ord>(
-    names: &mut Vec<DifferingName>,
-    key: impl Fn(&DifferingName) -> K,
-) -> Vec<(DifferingName, DifferingName)> {
-    let mut old = BTreeMap::<K, Vec<DifferingName>>::new();
-    let mut pairs = Vec::new();
-    for name in names.extract_if(.., |name| !name.is_new) {
-        old.entry(key(&name)).or_default().push(name);
+fn take_pairs<K: Ord>(names: &mut Vec<DifferingName>, key: impl Fn(&DifferingName) -> K) -> Vec<Pair> {
+    let mut old_names = BTreeMap::<K, Vec<DifferingName>>::new();
+    for old in names.extract_if(.., |name| !name.is_new) {
+        old_names.entry(key(&old)).or_default().push(old);
     }
+
+    // The names without a partner go back into `names`.
+    let mut pairs = Vec::new();
     for new in std::mem::take(names) {
-        match old.get_mut(&key(&new)).and_then(Vec::pop) {
-            Some(old) => pairs.push((old, new)),
+        match old_names.get_mut(&key(&new)).and_then(Vec::pop) {
+            Some(old) => pairs.push(Pair { old, new }),
             None => names.push(new),
         }
     }
-    names.extend(old.into_values().flatten());
+    names.extend(old_names.into_values().flatten());
     pairs
 }

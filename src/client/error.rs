@@ -14,11 +14,12 @@ pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     kind: ErrorKind,
-    /// `write /a`; empty if `why` says it.
+    /// What has failed, such as `write /a`. Empty if `why` says it.
     what: String,
     why: String,
-    /// The cluster has refused or failed a call.
+    /// Whether the error comes from a call to the cluster, and not from a check in this client.
     is_of_call: bool,
+    /// Set if a certificate was refused because of its dates.
     pub(crate) date_error: Option<DateError>,
 }
 
@@ -32,7 +33,8 @@ pub enum ErrorKind {
     AlreadyExists,
     /// The file does not have the expected version.
     VersionMismatch {
-        /// Its version. 0: version 0 was expected, and the file existed then but was removed since.
+        /// The version that the file has. This is 0 if version 0 was expected, and the file existed then, but was
+        /// removed since.
         current: u64,
     },
     /// The file changed while it was read. The bytes so far are the beginning of the older version.
@@ -54,7 +56,7 @@ pub enum ErrorKind {
     WrongKind,
     /// The directory has entries.
     DirectoryNotEmpty,
-    /// The keys are missing or refused, or do not allow this.
+    /// The certificate is missing or refused, or does not allow this.
     PermissionDenied,
     /// The disks of the cluster are full.
     StorageFull,
@@ -168,8 +170,9 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
     }
 }
 
-/// The kinds are those of a mount where it has one, so [`ErrorKind::Unknown`] is `TimedOut` and
-/// [`ErrorKind::VersionMismatch`] is `ResourceBusy`. [`io::Error::downcast`] returns the original.
+/// The kind of the `io::Error` is the one that a mount gives in the same case, if there is one. So
+/// [`ErrorKind::Unknown`] becomes `TimedOut`, and [`ErrorKind::VersionMismatch`] becomes `ResourceBusy`.
+/// [`io::Error::downcast`] returns the original error.
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
         let kind = match error.kind {

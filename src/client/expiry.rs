@@ -1,4 +1,7 @@
-//! Files that expire.
+//! Setting, reading and listing the expiries of files.
+//!
+//! The cluster removes an expired file by itself. A client only sets the deadline with the command `SetExpiry`, and
+//! reads it from the computed attributes `user.keelfs.ttl` and `user.keelfs.expires`.
 
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
@@ -18,18 +21,22 @@ pub(crate) struct Expiring {
     pub path: TreePath,
     pub kind: FileKind,
     pub seconds_left: u64,
+    /// The deadline, in seconds since 1970.
     pub unix_seconds: u64,
-    /// It has the expiry from a folder for temporary files.
+    /// The file has its expiry from a folder for temporary files.
     pub is_inside: bool,
+    /// It is a directory with entries, which outlasts its deadline until it is empty.
     pub waits_until_empty: bool,
+    /// It is a locked temporary file, which outlasts its deadline until it is unlocked.
     pub waits_until_unlocked: bool,
 }
 
 impl Client {
     /// The time until a file expires, rounded up to seconds. `None`: it does not expire.
     pub async fn ttl(&self, path: impl AsRef<Path>) -> Result<Option<Duration>> {
-        let ttl = |path| async move { Ok(self.on_file(&path, |file| self.seconds_left(file.ino)).await?) };
-        Ok(TreePath::with(path.as_ref(), "read the expiry of", ttl).await?.map(Duration::from_secs))
+        let read = |path| async move { Ok(self.on_file(&path, |file| self.seconds_left(file.ino)).await?) };
+        let seconds = TreePath::with(path.as_ref(), "read the expiry of", read).await?;
+        Ok(seconds.map(Duration::from_secs))
     }
 
     /// Let a file expire after this time: the cluster then removes it. With `None` or zero, it no longer expires.
@@ -47,7 +54,7 @@ impl Client {
         matches!(expiring, Ok(Some(file)) if !file.is_inside)
     }
 
-    /// The attribute `default-ttl`.
+    /// The value of a directory's attribute `default-ttl`, if it has one.
     pub(crate) async fn default_ttl(&self, path: &TreePath) -> Result<Option<String>> {
         let value = self.on_file(path, |file| self.xattr(file.ino, Bytes::from("user.keelfs.default-ttl"))).await;
         let value = value.map_err(|why| Error::call("read the expiry of", path, &why))?;
@@ -66,31 +73,35 @@ impl Client {
         let mut directories = Vec::new();
         let mut names = vec![(top.clone(), self.resolve(top).await?)];
         loop {
+            // `names` is the top at first, and then the entries of one directory after the other.
             directories.extend(names.iter().filter(|(_, file)| file.kind == FileKind::Directory).cloned());
             let reads = stream::iter(names).map(async |(path, file)| unless_deleted(self.expiring(path, file).await));
             let found: Vec<_> = reads.buffer_unordered(FILES_AT_ONCE).try_collect().await?;
             all.extend(found.into_iter().flatten());
+
             let Some((path, directory)) = directories.pop() else { return Ok(all) };
             let entries = unless_deleted(self.entries(directory.ino, usize::MAX).await)?;
             names = entries.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)).collect();
         }
     }
 
+    /// When and how a file expires. `None`: it does not.
     async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
         let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
-        // Only a backup's form of the attribute says where the expiry comes from.
+
+        // Whether the expiry comes from a folder shows only in the form of the attribute that backups read.
         let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
         let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
         let is_inside = syntax::strip_inside(expires).is_some();
         let Some(unix_seconds) = self.number(file.ino, "user.keelfs.expires").await? else { return Ok(None) };
+
         let waits_until_empty =
             file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some();
         let locks = if is_inside { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
         let waits_until_unlocked = locks.is_some_and(|locks| !locks.is_empty());
-        let kind = file.kind;
         Ok(Some(Expiring {
             path,
-            kind,
+            kind: file.kind,
             seconds_left,
             unix_seconds,
             is_inside,
@@ -103,6 +114,7 @@ impl Client {
         self.number(ino, "user.keelfs.ttl").await
     }
 
+    /// The value of a computed attribute that is a number. `None`: the inode lacks the attribute.
     async fn number(&self, ino: Ino, attribute: &'static str) -> Result<Option<u64>, Failure> {
         let Some(digits) = self.xattr(ino, Bytes::from(attribute)).await? else { return Ok(None) };
         let number = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
@@ -110,7 +122,7 @@ impl Client {
     }
 }
 
-/// A file that has expired or was deleted in the meantime counts as empty.
+/// The result of a call on an inode, or the default value if the inode has expired or was deleted in the meantime.
 pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
     match result {
         Err(Failure::Refused(Refusal::NoSuchInode)) => Ok(T::default()),
@@ -118,6 +130,7 @@ pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T
     }
 }
 
+/// The change that sets this time to live. `None` and zero remove the expiry.
 pub fn expiry(ttl: Option<Duration>) -> Result<ExpiryChange> {
     match u64::try_from(ttl.unwrap_or_default().as_nanos()) {
         Ok(0) => Ok(ExpiryChange::Clear),

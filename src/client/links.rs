@@ -1,25 +1,33 @@
-//! Following symbolic links, for the subcommands that read. The nodes follow none, so no link can lead beyond the limit
-//! of a key.
+//! Follows symbolic links, for the subcommands that read.
+//!
+//! The nodes follow no links, so that no link can lead out of the directory of a scoped certificate. So the client
+//! reads each link itself. For example, if `/current` is a link to `releases/7`, then `/current/a` becomes
+//! `/releases/7/a`. A link with an absolute target leads out of the tree, because its target is a path on a machine
+//! that mounts the tree.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use super::view::of_view;
-use crate::fs::{FileKind, Refusal};
+use crate::fs::{Attributes, FileKind, Refusal};
 use crate::proxy::{Failure, ask};
 use crate::text::printable;
+use bytes::Bytes;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-/// As in Linux.
+/// The most links that one path may lead through, as in Linux.
 const LINKS_MAX: usize = 40;
 
+/// Where a path leads.
 enum Destination {
+    /// To this path of the tree, which has no links.
     Inside(TreePath),
-    /// The target of an absolute link, and the names after it, the last one first.
+    /// Through a link with an absolute target.
     Outside {
         target: Vec<u8>,
+        /// The names of the path after that link, the last one first.
         left: Vec<Vec<u8>>,
     },
 }
@@ -28,13 +36,18 @@ impl Client {
     /// As [`Client::real_path`]. But a link at the end that leads to no file of the tree stands for itself.
     pub(crate) async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
         match self.real_path(path).await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
-            Ok(real) if self.find(&real).await?.is_some() => Ok(real),
-            _ => self.real_directory(path).await,
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            Err(_) => {}
+            Ok(real) => {
+                if self.find(&real).await?.is_some() {
+                    return Ok(real);
+                }
+            }
         }
+        self.real_directory(path).await
     }
 
-    /// Follow all links but one at the end.
+    /// Follow the links in the directories of a path, but not a link at its end.
     pub(crate) async fn real_directory(&self, path: &TreePath) -> Result<TreePath> {
         match path.split() {
             Some((above, name)) if !above.is_root() => Ok(self.real_path(&above).await?.join(name)),
@@ -44,8 +57,10 @@ impl Client {
 
     /// The path without links that this one leads to. It need not exist.
     pub(crate) async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
+        // Most paths have no links, which one query shows.
         match self.resolve(path).await {
             Ok(found) if found.kind == FileKind::Symlink => {}
+            // One of the directories may be a link.
             Err(Failure::Refused(Refusal::NotDirectory)) => {}
             Ok(_) | Err(Failure::Refused(_)) => return Ok(path.clone()),
             Err(failure) => return Err(failure.into()),
@@ -53,7 +68,7 @@ impl Client {
         self.follow_from(TreePath::root(), path.as_bytes()).await
     }
 
-    /// The same for a path that begins in this directory, and may contain `..`.
+    /// As [`Client::real_path`], for a path that begins in this directory, and may contain `..`.
     pub(crate) async fn follow_from(&self, directory: TreePath, path: &[u8]) -> Result<TreePath> {
         match self.follow(directory, path).await? {
             Destination::Inside(real) => Ok(real),
@@ -63,42 +78,55 @@ impl Client {
         }
     }
 
-    /// The local path with which this path goes on, if it meets an absolute link.
+    /// If this path leads through a link with an absolute target: the local path to which it then leads.
     pub(crate) async fn way_out(&self, path: &TreePath) -> Option<PathBuf> {
         let destination = self.follow(TreePath::root(), path.as_bytes()).await.ok()?;
         let Destination::Outside { target, left } = destination else { return None };
-        Some([target].into_iter().chain(left.into_iter().rev()).map(OsString::from_vec).collect())
+        let mut local = PathBuf::from(OsString::from_vec(target));
+        local.extend(left.into_iter().rev().map(OsString::from_vec));
+        Some(local)
     }
 
+    /// Walk along a path name by name, and replace each link with its target.
     async fn follow(&self, directory: TreePath, path: &[u8]) -> Result<Destination> {
-        let names = |path: &[u8]| path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect::<Vec<_>>();
-        let (mut real, mut left, mut links) = (directory, names(path), 0..LINKS_MAX);
+        let mut real = directory;
+        let mut left = names_in_reverse(path);
+        let mut links = 0;
         while let Some(name) = left.pop() {
             let next = match &name[..] {
                 b"" | b"." => continue,
-                b".." => real.split().ok_or_else(|| refused("out of the tree"))?.0,
+                b".." => real.split().map(|(parent, _)| parent).ok_or_else(|| refused("out of the tree"))?,
                 name => real.join(name),
             };
-            let target = self.on_file(&next, |found| async move {
-                if found.kind == FileKind::Symlink {
-                    self.ask(ask::read_link(found.ino)).await.map(Some)
-                } else {
-                    Ok(None)
-                }
-            });
-            match target.await {
+            match self.on_file(&next, |found| self.target_if_link(found)).await {
+                Ok(None) => real = next,
                 Ok(Some(target)) if target.starts_with(b"/") => {
                     return Ok(Destination::Outside { target: target.into(), left });
                 }
-                Ok(Some(_)) if links.next().is_none() => return Err(refused("in a circle")),
-                Ok(Some(target)) => left.extend(names(&target)),
-                Ok(None) => real = next,
+                Ok(Some(_)) if links == LINKS_MAX => return Err(refused("in a circle")),
+                Ok(Some(target)) => {
+                    links += 1;
+                    left.extend(names_in_reverse(&target));
+                }
+                // The path need not exist, but `..` cannot lead out of a missing directory.
                 Err(Failure::Refused(Refusal::NoSuchName)) if left.iter().all(|name| name != b"..") => real = next,
                 Err(failure) => return Err(of_view(failure)),
             }
         }
         Ok(Destination::Inside(real))
     }
+
+    async fn target_if_link(&self, found: Attributes) -> Result<Option<Bytes>, Failure> {
+        if found.kind != FileKind::Symlink {
+            return Ok(None);
+        }
+        self.ask(ask::read_link(found.ino)).await.map(Some)
+    }
+}
+
+/// The names of a path as a stack, with the first name on top.
+fn names_in_reverse(path: &[u8]) -> Vec<Vec<u8>> {
+    path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect()
 }
 
 fn refused(why: &str) -> Error {

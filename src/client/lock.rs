@@ -1,13 +1,18 @@
 //! Locks that exclude `flock` on all mounts.
 //!
-//! Each lock has a session of its own. So its lifetime is its own, and one entry ends the lock and its published files.
+//! A lock belongs to a session, and ends when that session expires. The danger is a holder that has lost its
+//! connection, and goes on working while the cluster gives the lock to the next holder. So the holder must notice the
+//! loss first.
+//!
+//! Each lock has a session of its own. So each lock can have its own lifetime (`ttl`), and one entry ends both the lock
+//! and the files that it has [published](Lock::publish).
 //!
 //! The cluster ends a session no earlier than one lifetime after its last request arrived. The holder counts from when
 //! it *sent* the last request that was acknowledged, on a clock that includes sleep, and in sixths of the lifetime:
 //!
-//! | after | |
+//! | after | what happens |
 //! |---|---|
-//! | 1/6 | it sends the next request |
+//! | 1/6 | the holder sends the next request |
 //! | 4/6 | the lock counts as lost: the holder begins to stop |
 //! | 5/6 | the holder must have stopped. The rest is a margin for the rates of the clocks |
 
@@ -34,22 +39,25 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
+/// Each lock has its own session, so all locks can use the same owner.
 const OWNER: LockOwner = LockOwner::Flock(0);
 const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 /// The time limits of the tries of a renewal. The first ones are short, so that a silent node is left soon.
 const TRY_TIMES: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
-/// The shortest time between two questions whether the lock was granted, however often the tree changes.
-const ASK_PAUSE: Duration = Duration::from_millis(10);
+/// The pause after a failed try of a renewal.
+const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a waiter checks that it still reaches the cluster.
 const REACHED_EVERY: Duration = Duration::from_secs(5);
-/// How often the clock is read. Timers do not count sleep.
+/// How often [`Lock::lost`] reads the clock. One long timer would not do, because timers do not count sleep.
 const CLOCK_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a waiter that has lost its place in the queue asks again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How often a holder checks its path, and the most time that it has to stop if another file is there.
+/// How often a holder checks that its path still leads to the locked file. If not, the lock is *displaced*.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The most time that the holder of a displaced lock has to stop.
 const DISPLACED_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long [`Lock::refuse_late_changes`] waits for the cluster.
 const BARRIER_TIME: Duration = Duration::from_secs(5);
 
 /// How to lock. By default the lock is exclusive, and is waited for without a limit.
@@ -58,6 +66,7 @@ pub struct LockOptions {
     is_shared: bool,
     wait: Option<Duration>,
     ttl: Option<Duration>,
+    /// See [`Client::lock_root`].
     is_of_root: bool,
 }
 
@@ -90,25 +99,27 @@ pub struct Lock {
     ino: Ino,
     token: u64,
     _renewer: Renewer,
-    /// Without a name, the file must still keep its waiters waiting.
+    /// Keeps the file if it loses its name, so that its waiters go on waiting.
     _in_use: InUse,
+    /// Runs [`LockSession::keep_checking`].
     _checking: AbortOnDropHandle<()>,
 }
 
-/// The session of a lock.
+/// The session of a lock, which the lock shares with its background tasks. Its deadlines are times since the boot.
 struct LockSession {
     client: Client,
     sender: Sender,
     ttl: Duration,
-    /// Since the machine booted: when the holder must have stopped. Zero: the session has ended.
+    /// When the holder must have stopped, unless the session is renewed. Zero: the session has ended.
     deadline: Mutex<Duration>,
-    /// The deadline since the path no longer leads to the file.
+    /// Set once the path no longer leads to the locked file: when the holder must have stopped because of that.
     displaced: Mutex<Option<Duration>>,
+    /// The published files, with their contents.
     published: Mutex<BTreeMap<PathBuf, Bytes>>,
 }
 
-/// Renews a session, and ends it when it is dropped. The holder itself lives on until the aborted task is gone, which
-/// may be after [`Client::close`].
+/// Renews a session, and ends the session when it is dropped. Dropping the [`LockSession`] cannot do that, because it
+/// lives on until the aborted tasks are gone, which may be after [`Client::close`].
 struct Renewer {
     client: Client,
     _renewing: AbortOnDropHandle<()>,
@@ -148,25 +159,27 @@ impl Client {
         .await
     }
 
-    /// Lock the root directory, and wait for it. That needs no file, and so no space. It excludes no program, because
-    /// the kernel does not pass on the locks of directories.
+    /// Lock the root directory, and wait for so long if it is locked. That needs no file, and so no space. It excludes
+    /// no program, because the kernel does not pass on the locks of directories.
     pub(crate) async fn lock_root(&self, wait: Duration) -> Result<Lock> {
         self.lock("/", LockOptions { is_of_root: true, ..LockOptions::new().wait(wait) }).await
     }
 
     async fn lock_path(&self, path: &TreePath, options: LockOptions) -> Result<Lock> {
         let ttl = options.ttl.unwrap_or(Duration::from_nanos(SESSION_TTL_NS));
-        if !u64::try_from(ttl.as_nanos()).is_ok_and(|ns| SESSION_LIFETIMES_NS.contains(&ns)) {
+        let is_valid = u64::try_from(ttl.as_nanos()).is_ok_and(|ns| SESSION_LIFETIMES_NS.contains(&ns));
+        if !is_valid {
             return Err(Error::new(ErrorKind::InvalidInput, "the ttl of a lock must be from 2 seconds to an hour"));
         }
+
         let until = options.wait.and_then(|wait| Instant::now().checked_add(wait));
-        let (has_time, mut has_queued) = (|| until.is_none_or(|until| Instant::now() < until), false);
+        let mut has_queued = false;
         loop {
-            match self.try_lock(path, (options, ttl), until, &mut has_queued).await {
+            match self.try_lock(path, options, ttl, until, &mut has_queued).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) => {}
-                // A waiter outlasts any failure of the cluster.
-                Err(error) if has_queued && has_time() && is_passing(&error) => sleep(RETRY_PAUSE).await,
+                // A caller that has begun to wait goes on waiting through any outage of the cluster.
+                Err(error) if has_queued && may_wait(until) && is_transient(&error) => sleep(RETRY_PAUSE).await,
                 Err(error) if error.kind() == ErrorKind::LockBusy => {
                     return Err(Error::new(ErrorKind::LockBusy, "somebody else holds it; `keelfs locks` shows who"));
                 }
@@ -175,26 +188,30 @@ impl Client {
         }
     }
 
-    /// One attempt, in a new session. `None`: the locked file is no longer the one at the path.
+    /// Make one attempt to lock, in a new session. `until` limits the wait for the lock. `has_queued` is set if the
+    /// request has had to wait.
+    ///
+    /// `None`: the file at the path was created, removed or replaced meanwhile, so the caller must try again.
     async fn try_lock(
         &self,
         path: &TreePath,
-        (LockOptions { is_shared, is_of_root, .. }, ttl): (LockOptions, Duration),
+        options: LockOptions,
+        ttl: Duration,
         until: Option<Instant>,
         has_queued: &mut bool,
     ) -> Result<Option<Lock>> {
-        let client = self.sibling();
-        let (deadline, displaced, published) = Default::default();
-        let holder =
-            Arc::new(LockSession { sender: client.sender().await?, client, ttl, deadline, displaced, published });
+        // Open the session. On each early return, dropping the renewer ends the session, and so withdraws the request.
+        let holder = Arc::new(LockSession::open(self.sibling(), ttl).await?);
         let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
         let _renewer = Renewer { client: holder.client.clone(), _renewing };
         holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
-        let file = if is_of_root { Some(Ino::ROOT) } else { holder.client.lock_file(path).await? };
-        let Some(ino) = file else { return Ok(None) };
+
+        let found = if options.is_of_root { Some(Ino::ROOT) } else { holder.client.find_or_create(path).await? };
+        let Some(ino) = found else { return Ok(None) };
         let Some(_in_use) = holder.client.proxy.keep_open(ino) else { return Ok(None) };
-        let mode = if is_shared { LockMode::Shared } else { LockMode::Exclusive };
-        let wait = until.is_none_or(|until| Instant::now() < until);
+
+        let mode = if options.is_shared { LockMode::Shared } else { LockMode::Exclusive };
+        let wait = may_wait(until);
         let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
         let generation = match holder.renew(request, self.deadline()).await {
             Err(Failure::Refused(Refusal::NoSuchInode)) => return Ok(None),
@@ -202,25 +219,25 @@ impl Client {
             Ok(Reply::Locked { generation }) => generation,
             Ok(_) => {
                 *has_queued = true;
-                let granted = match until {
-                    Some(until) => timeout_at(until.into(), holder.await_grant(ino)).await,
-                    None => Ok(holder.await_grant(ino).await),
-                };
-                granted.unwrap_or(Err(Refusal::LockConflict.into())).map_err(of_session)?
+                holder.await_grant_until(ino, until).await.map_err(of_session)?
             }
         };
-        // The former holder may have removed the file, and the next one would lock a new one.
+
+        // The former holder may have removed the file. Then this lock excludes nobody: the next client locks a new
+        // file.
         let Some(file) = self.find(path).await?.filter(|file| file.ino == ino) else { return Ok(None) };
-        // So that the holder begins with its whole time.
+        // Renew the session once more, so that the holder begins with its whole time.
         holder.renew(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(of_session)?;
-        // A new file has had no exclusive lock, but its version is above the tokens of the file before it.
-        let token = if is_shared { generation.max(file.version.0) } else { generation };
+
+        // The token of a shared lock must be at least that of the last exclusive lock on its path. A new file has had
+        // no exclusive lock, but its version is above the tokens of the file before it.
+        let token = if options.is_shared { generation.max(file.version.0) } else { generation };
         let _checking = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_checking(path.clone(), ino)));
         Ok(Some(Lock { holder, ino, token, _renewer, _in_use, _checking }))
     }
 
     /// The file at a path, or a new one. `None`: somebody else is creating or removing it.
-    async fn lock_file(&self, path: &TreePath) -> Result<Option<Ino>> {
+    async fn find_or_create(&self, path: &TreePath) -> Result<Option<Ino>> {
         if let Some(file) = self.find(path).await? {
             return check_is_file(&file).map(|()| Some(file.ino));
         }
@@ -228,7 +245,7 @@ impl Client {
         let make = Command::Make { parent, name, node: NewNode::File, mode: 0o666, umask: self.umask };
         let made = async {
             let Attributes { ino, .. } = self.execute(make, Bytes::new()).await?;
-            // The default of its directory would remove it under its holder.
+            // An expiry that the file has inherited from its directory would remove the file while it is locked.
             if self.seconds_left(ino).await?.is_some() {
                 self.run(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
             }
@@ -242,10 +259,25 @@ impl Client {
 }
 
 impl LockSession {
-    /// Execute a command in the session, which gives it a new lifetime.
+    /// Open a session for this client, which must not be used for anything else.
+    async fn open(client: Client, ttl: Duration) -> Result<LockSession, Failure> {
+        let sender = client.sender().await?;
+        Ok(LockSession {
+            client,
+            sender,
+            ttl,
+            deadline: Mutex::default(),
+            displaced: Mutex::default(),
+            published: Mutex::default(),
+        })
+    }
+
+    /// Execute a command in the session. Any command renews the session, so its success moves the holder's deadline.
     async fn renew(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
-        let (Sender { session, credentials, .. }, sent) = (self.sender, since_boot());
+        let Sender { session, credentials, .. } = self.sender;
+        let sent = since_boot();
         let reply = Box::pin(self.client.proxy.submit_within(session, credentials, command, Bytes::new(), until)).await;
+
         let ttl =
             if bugs::is_enabled(Bug::LockOutlastsSession) { Duration::from_nanos(SESSION_TTL_NS) } else { self.ttl };
         let mut deadline = self.deadline.lock();
@@ -257,6 +289,7 @@ impl LockSession {
         reply
     }
 
+    /// Renew the session again and again, until it has ended.
     async fn keep_renewing(self: Arc<Self>) {
         loop {
             sleep((self.ttl / 6).min(KEEP_ALIVE_INTERVAL)).await;
@@ -264,13 +297,14 @@ impl LockSession {
                 match self.renew(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time).await {
                     Ok(_) => break,
                     Err(Failure::Refused(Refusal::SessionEnded)) => return,
-                    Err(_) => sleep(ASK_PAUSE).await,
+                    Err(_) => sleep(RENEWAL_PAUSE).await,
                 }
             }
         }
     }
 
-    /// The lock is lost when its path no longer leads to its file, because the next holder would lock another one.
+    /// Check the path until it no longer leads to the locked file. The lock is then lost, because the next holder would
+    /// lock another file.
     async fn keep_checking(self: Arc<Self>, path: TreePath, ino: Ino) {
         loop {
             sleep(CHECK_EVERY).await;
@@ -285,22 +319,31 @@ impl LockSession {
 
     /// Create the published files that are missing, as after a restore. After a failure, the next check tries again.
     async fn publish_again(&self) {
-        let (client, published) = (&self.client, self.published.lock().clone());
+        let client = &self.client;
+        let published = self.published.lock().clone();
         for (path, contents) in published {
-            if client.metadata(&path).await.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-                let one = Transaction::new().if_version(&path, 0).publish(&path, contents, 0o666 & !client.umask);
-                let _ = client.commit_as(self.sender, &one).await;
+            let is_missing = client.metadata(&path).await.is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            if is_missing {
+                let create = Transaction::new().if_version(&path, 0).publish(&path, contents, 0o666 & !client.umask);
+                let _ = client.commit_as(self.sender, &create).await;
             }
         }
     }
 
-    /// Wait until the queued request is granted. Returns its generation.
+    /// As [`LockSession::await_grant`], but fail with `LockConflict` at the time `until`, if there is one.
+    async fn await_grant_until(&self, ino: Ino, until: Option<Instant>) -> Result<u64, Failure> {
+        let Some(until) = until else { return self.await_grant(ino).await };
+        timeout_at(until.into(), self.await_grant(ino)).await.unwrap_or(Err(Refusal::LockConflict.into()))
+    }
+
+    /// Wait until the queued request is granted. Returns the generation of the lock, from which its token follows.
     async fn await_grant(&self, ino: Ino) -> Result<u64, Failure> {
         let client = &self.client;
         let mut waiter = client.proxy.lock_waiter(self.sender.session, (ino, OWNER, WHOLE_FILE));
         let status = || ask::lock_status(ino, self.sender.session, OWNER, WHOLE_FILE);
         loop {
-            // The nearest node may be behind, so only "still waiting" is taken from it.
+            // Ask the nearest node first, which is cheap. It may be behind, so any answer but "waiting" must be
+            // confirmed.
             if client.peek(status()).await? != LockStatus::Waiting {
                 match client.ask(status()).await? {
                     LockStatus::Held { generation } => return Ok(generation),
@@ -308,15 +351,15 @@ impl LockSession {
                     LockStatus::Waiting => {}
                 }
             }
-            // Without a cluster, the next query fails.
+            // The wait has a limit, so that the next query notices if the cluster cannot be reached.
             let _ = tokio::time::timeout(REACHED_EVERY, waiter.turn()).await;
         }
     }
 }
 
 impl Lock {
-    /// The fencing token: larger than that of every earlier exclusive lock in the cluster. That of a shared lock is at
-    /// least that of the last exclusive one on its path.
+    /// The fencing token. That of an exclusive lock is larger than that of every earlier exclusive lock in the cluster.
+    /// That of a shared lock is at least that of the last exclusive lock on its path.
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -337,26 +380,30 @@ impl Lock {
     /// Create files, all or none, that are removed in the same step in which the lock ends. They replace files at their
     /// paths, and are created again if they are removed earlier.
     pub async fn publish(&self, files: &[(impl AsRef<Path>, impl AsRef<[u8]>)]) -> Result {
-        let (LockSession { client, sender, .. }, mut all) = (&*self.holder, Transaction::new());
-        let is_other = |path| async move {
-            match client.find(&path).await? {
-                Some(file) if file.ino == self.ino => {
-                    Err(Error::new(ErrorKind::InvalidInput, "it is the locked file; use another path"))
-                }
-                _ => Ok(()),
-            }
-        };
+        let LockSession { client, sender, .. } = &*self.holder;
+        let mut transaction = Transaction::new();
         let mut published = Vec::new();
         for (path, contents) in files {
-            TreePath::with(path.as_ref(), "publish", is_other).await?;
+            TreePath::with(path.as_ref(), "publish", |path| self.check_is_other_file(path)).await?;
             let contents = Bytes::copy_from_slice(contents.as_ref());
-            all = all.publish(path.as_ref(), contents.clone(), 0o666 & !client.umask);
+            transaction = transaction.publish(path.as_ref(), contents.clone(), 0o666 & !client.umask);
             published.push((path.as_ref().into(), contents));
         }
-        all.validate()?;
-        client.commit_as(*sender, &all).await?;
+
+        transaction.validate()?;
+        client.commit_as(*sender, &transaction).await?;
         self.holder.published.lock().extend(published);
         Ok(())
+    }
+
+    /// Fail if the locked file is at this path.
+    async fn check_is_other_file(&self, path: TreePath) -> Result {
+        match self.holder.client.find(&path).await? {
+            Some(file) if file.ino == self.ino => {
+                Err(Error::new(ErrorKind::InvalidInput, "it is the locked file; use another path"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Release the lock, and remove its published files. Without a majority this gives up after five seconds, and the
@@ -369,22 +416,22 @@ impl Lock {
         self.time_left() <= self.holder.ttl / 6
     }
 
-    /// Since the machine booted: when the holder must have stopped.
+    /// When the holder must have stopped, as a time since the boot.
     pub(crate) fn deadline(&self) -> Duration {
         let deadline = *self.holder.deadline.lock();
         self.holder.displaced.lock().map_or(deadline, |earlier| earlier.min(deadline))
     }
 
+    /// Whether the path no longer leads to the locked file.
     pub(crate) fn is_displaced(&self) -> bool {
         self.holder.displaced.lock().is_some()
     }
 
-    /// Keep the changes that the holder has given up from taking effect under the next one. If that fails, the lock is
-    /// not released but expires, which has the same effect.
+    /// Set a barrier, so that changes which this holder has sent and given up cannot take effect under the next holder.
+    /// If that fails, the lock is not released but expires, which sets a barrier too.
     pub(crate) async fn refuse_late_changes(&self) {
-        if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) =
-            self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await
-        {
+        let reply = self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await;
+        if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) = reply {
             self.holder.client.proxy.abandon();
         }
     }
@@ -396,7 +443,8 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// The error of an attempt. Its session is closed afterwards, so nothing remains of it.
+/// The error of an attempt to lock. The attempt's session is closed afterwards, so even a command with an unknown
+/// outcome leaves no lock, and the caller can safely try again.
 fn of_session(failure: Failure) -> Error {
     match failure {
         Failure::Unknown | Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),
@@ -404,6 +452,11 @@ fn of_session(failure: Failure) -> Error {
     }
 }
 
-fn is_passing(error: &Error) -> bool {
+/// Whether the time limit for waiting, if there is one, has not passed yet.
+fn may_wait(until: Option<Instant>) -> bool {
+    until.is_none_or(|until| Instant::now() < until)
+}
+
+fn is_transient(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Unknown)
 }

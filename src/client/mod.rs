@@ -5,21 +5,24 @@
 //! changes that completed before it began, through any client or mount. A change that has returned is durable on a
 //! majority of the nodes.
 //!
-//! Paths begin at the root of the tree, or at the directory of a limited key. Symbolic links are never followed,
+//! Paths begin at the root of the tree, or at the directory of a scoped certificate. Symbolic links are never followed,
 //! because they are for the machines that mount the tree. No permissions are checked: the client may do all that its
-//! keys allow. New files belong to the user who runs the program.
+//! certificate allows. New files belong to the user who runs the program.
+//!
+//! For example, [`Client::read`] returns the contents of a file with its version, and [`Client::compare_and_swap`]
+//! replaces the contents only if the file still has that version.
 
 // | layer | modules | contents |
 // |---|---|---|
 // | 1 | `error` `path` `metadata` | the types of arguments and results |
 // | 2 | `queues` `calls` | the client, and its calls by inode |
-// | 3 | `probe` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
+// | 3 | `probe` `connect` `upgrade` | which nodes, which certificate, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 // | 5 | `view` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
 // | 6 | `snapshot` `schedule` `diff` | snapshots. `backup` adds their restore |
 //
-// The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the
-// kernel speaks of inodes.
+// The subcommands, backups, the status page and the cs733 protocol are built on this module. Mounts are not, because
+// the kernel names inodes and not paths.
 
 mod calls;
 mod connect;

@@ -37,7 +37,8 @@ impl Client {
 
     async fn list(&self, path: &TreePath) -> Result<Vec<DirEntry>> {
         let entries = self.on_file(path, |directory| self.entries(directory.ino, usize::MAX)).await?;
-        // A name that is replaced during the listing comes again, and the later entry is the current one.
+        // A name that is replaced during the listing comes twice. The map keeps the later entry, which is the current
+        // one.
         let by_name = entries.into_iter().map(|entry| (entry.name, Metadata(entry.attributes)));
         let by_name: std::collections::BTreeMap<_, _> = by_name.collect();
         Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
@@ -59,6 +60,7 @@ impl Client {
             at = at.join(name);
             if self.find(&at).await?.is_none() {
                 match self.make_directory(&at, 0o777).await {
+                    // Another client has just created it.
                     Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                     made => made?,
                 }
@@ -81,17 +83,18 @@ impl Client {
         self.rename_path(from.as_ref(), to.as_ref()).await
     }
 
-    async fn rename_path(&self, path: &Path, to: &Path) -> Result {
-        let from = TreePath::with(path, "move", |from| async move { self.locate(&from).await }).await?;
-        let to = TreePath::with(to, "create", |to| async move { self.locate(&to).await }).await?;
+    async fn rename_path(&self, from_path: &Path, to_path: &Path) -> Result {
+        let from = TreePath::with(from_path, "move", |from| async move { self.locate(&from).await }).await?;
+        let to = TreePath::with(to_path, "create", |to| async move { self.locate(&to).await }).await?;
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
-        TreePath::with(path, "move", |_| async { Ok(self.run(rename).await?) }).await
+        TreePath::with(from_path, "move", |_| async { Ok(self.run(rename).await?) }).await
     }
 
     /// The target of a symbolic link.
     pub async fn read_link(&self, path: impl AsRef<Path>) -> Result<PathBuf> {
-        let target = |path| async move { Ok(self.on_file(&path, |link| self.ask(ask::read_link(link.ino))).await?) };
-        Ok(OsString::from_vec(TreePath::with(path.as_ref(), "read", target).await?.into()).into())
+        let read = |path| async move { Ok(self.on_file(&path, |link| self.ask(ask::read_link(link.ino))).await?) };
+        let target = TreePath::with(path.as_ref(), "read", read).await?;
+        Ok(OsString::from_vec(target.into()).into())
     }
 
     /// Create a symbolic link at `path`. Unlike `symlink(2)`, it replaces a file or a link that is there, in one step.
@@ -102,19 +105,22 @@ impl Client {
 
     async fn put_link(&self, path: &TreePath, target: Bytes) -> Result {
         let to = self.locate(path).await?;
-        let (parent, node) = (to.parent, NewNode::Symlink { target });
+        let parent = to.parent;
+        let node = NewNode::Symlink { target };
         let make = |name| Command::Make { parent, name, node: node.clone(), mode: 0, umask: 0 };
         match self.run(make(to.name.clone())).await {
             Err(Failure::Refused(Refusal::NameTaken)) => {}
             made => return Ok(made?),
         }
+
+        // The name is taken. Create the link under a hidden name, and rename it over the old file.
         let hidden = hidden_name()?;
         self.run(make(hidden.clone())).await?;
         let from = Location { parent, name: hidden.clone() };
         let renamed =
             self.run(Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None }).await;
         if renamed.is_err() {
-            // Report the first failure.
+            // If the removal fails too, the first failure matters more.
             let _ = self.run(Command::Unlink { parent, name: hidden, expected: None }).await;
         }
         Ok(renamed?)

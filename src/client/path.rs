@@ -9,16 +9,19 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// A path from the root of the tree: `/` or `/a/b`, without `.`, `..` and empty components.
+///
+/// Two paths are equal if their names are, however they were spelled.
 #[derive(Clone, Debug, Eq)]
 pub struct TreePath(Vec<u8>, Spelling);
 
-/// How a user has written a path.
+/// How a user has written a path. As in a shell, `dir/` or `dir/.` may mean something else to a subcommand than `dir`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spelling {
-    /// It ends with a slash or a dot.
+    /// The path ends with a slash, `.` or `..`.
     pub is_directory: bool,
+    /// Its last name is `.` or `..`.
     pub ends_with_dot: bool,
-    /// Its last name only leads to the file, as a mount point does.
+    /// Its last name is not the file's own name, but only leads to the file, as a mount point does.
     pub is_alias: bool,
 }
 
@@ -32,11 +35,12 @@ impl Spelling {
 
 impl PartialEq for TreePath {
     fn eq(&self, other: &TreePath) -> bool {
-        self.0 == other.0
+        self.as_bytes() == other.as_bytes()
     }
 }
 
 impl TreePath {
+    /// Normalize a path: `//a/./b/` becomes `/a/b`. It must begin with a slash, and must not contain `..`.
     pub fn new(path: &[u8]) -> Result<TreePath> {
         let parts: Vec<&[u8]> = path.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
         if parts.contains(&&b".."[..]) {
@@ -48,16 +52,19 @@ impl TreePath {
         Ok(TreePath([b"/", parts.join(&b'/').as_slice()].concat(), Spelling::of(path)))
     }
 
-    /// This path, with the slash or dot at the end of what a user has typed for it.
+    /// This path, with the spelling of what a user has typed for it, which may have been a local path.
     pub fn spelled_as(self, typed: &[u8], is_alias: bool) -> TreePath {
-        TreePath(self.0, Spelling { is_alias, ..Spelling::of(typed) })
+        let TreePath(bytes, _) = self;
+        TreePath(bytes, Spelling { is_alias, ..Spelling::of(typed) })
     }
 
     pub fn spelling(&self) -> Spelling {
-        self.1
+        let TreePath(_, spelling) = self;
+        *spelling
     }
 
-    /// Run an operation on the path that a user has given, and say in its error what has failed.
+    /// Parse the path that a user has given, and run an operation on it. Any error then begins with
+    /// `cannot ACTION PATH`.
     pub async fn with<T, F>(path: &Path, action: &str, operation: impl FnOnce(TreePath) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -75,13 +82,13 @@ impl TreePath {
     }
 
     pub fn is_root(&self) -> bool {
-        self.0 == b"/"
+        self.as_bytes() == b"/"
     }
 
     /// The path of an entry in or below this directory. With the empty path, that of the directory itself.
     pub fn join(&self, name: &[u8]) -> TreePath {
         let slash: &[u8] = if self.is_root() || name.is_empty() { b"" } else { b"/" };
-        TreePath([&self.0, slash, name].concat(), Spelling::default())
+        TreePath([self.as_bytes(), slash, name].concat(), Spelling::default())
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -90,11 +97,18 @@ impl TreePath {
 
     /// The directory and the name in it; `None` for the root.
     pub fn split(&self) -> Option<(TreePath, &[u8])> {
-        let slash = self.0.iter().rposition(|byte| *byte == b'/').filter(|_| !self.is_root())?;
-        Some((TreePath(self.0[..slash.max(1)].into(), Spelling::default()), &self.0[slash + 1..]))
+        if self.is_root() {
+            return None;
+        }
+        let bytes = self.as_bytes();
+        let slash = bytes.iter().rposition(|byte| *byte == b'/')?;
+        // The directory of `/a` keeps its slash.
+        let parent = TreePath(bytes[..slash.max(1)].into(), Spelling::default());
+        Some((parent, &bytes[slash + 1..]))
     }
 
-    /// The same, for a name that is to be created or removed.
+    /// As [`TreePath::split`], for a name that is to be created or removed. Fails for the root, and for an invalid
+    /// name.
     pub fn parent_and_name(&self) -> Result<(TreePath, Name)> {
         let (parent, name) = self.split().ok_or_else(|| invalid("it is the root directory"))?;
         Ok((parent, Name::new(name).map_err(|why| invalid(why.to_string()))?))
@@ -107,14 +121,14 @@ fn invalid(why: impl Into<String>) -> Error {
 
 impl AsRef<Path> for TreePath {
     fn as_ref(&self) -> &Path {
-        Path::new(OsStr::from_bytes(&self.0))
+        Path::new(OsStr::from_bytes(self.as_bytes()))
     }
 }
 
 /// For messages.
 impl fmt::Display for TreePath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&printable(&self.0))
+        f.write_str(&printable(self.as_bytes()))
     }
 }
 

@@ -1,5 +1,9 @@
-//! Which cluster the named nodes belong to. After `keelfs recover`, nodes of the former cluster may still be among
-//! them.
+//! Finds out which cluster the named nodes belong to.
+//!
+//! A client is given addresses, but no id of a cluster. Usually all these nodes are of one cluster. But
+//! `keelfs recover` makes a new cluster from a surviving node, and nodes of the former cluster may come back at their
+//! addresses. So the client asks all nodes, and uses the cluster that has replaced the others. Unrelated clusters are
+//! an error.
 
 use super::error::{Error, ErrorKind, Result};
 use crate::net::{Keys, NetError, lineage};
@@ -12,7 +16,8 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
-/// How much longer than twice the first node the others may take. Each command loses this time while a machine is off.
+/// Once a node has answered, the others get twice its time, and this much more. Each subcommand loses this time while a
+/// machine is off.
 const OTHERS_TIME: Duration = Duration::from_millis(100);
 /// How long each node may take to show whether it accepts this client.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,40 +28,43 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The cluster to use.
 pub struct Chosen {
     pub cluster: Uuid,
-    /// Uses only that cluster.
+    /// A client that uses only that cluster.
     pub client: Client,
-    /// About nodes of a former cluster.
+    /// Set if nodes of a former cluster have answered too.
     pub warning: Option<String>,
 }
 
-/// Fails early if waiting does not help: if a node refuses this client, none is running, or they belong to unrelated
-/// clusters. `None`: a node may be running, but is slow to answer.
+/// Ask the nodes with the client `any`, which accepts all clusters, and choose their cluster. `None`: a node may be
+/// running, but is slow to answer.
+///
+/// Fails before the deadline if waiting does not help: if a node refuses this client, if none is running, or if they
+/// belong to unrelated clusters.
 pub async fn choose_cluster(
     any: &Client,
     nodes: &[SocketAddr],
     keys: Option<&Keys>,
     deadline: Instant,
 ) -> Result<Option<Chosen>> {
-    let restarted = deadline.min(Instant::now() + RESTART_TIMEOUT);
+    let give_up = deadline.min(Instant::now() + RESTART_TIMEOUT);
     loop {
         let probe = ClusterProbe::of(any, nodes, deadline.min(Instant::now() + ACCESS_TIMEOUT)).await;
-        match (probe.choose()?, &probe.refusal) {
-            (Some((cluster, warning)), _) => {
-                let is_of_other =
-                    |node: &SocketAddr| probe.clusters.iter().any(|(id, nodes)| *id != cluster && nodes.contains(node));
-                let nodes = nodes.iter().copied().filter(|node| !is_of_other(node)).collect();
-                return Ok(Some(Chosen {
-                    cluster,
-                    client: Client::with_keys(nodes, cluster, keys.cloned())?,
-                    warning,
-                }));
-            }
-            _ if probe.has_silent => return Ok(None),
-            (None, Some(why)) => return Err(Error::denied(why, why.date_error())),
-            // The last attempt needs time for a response.
-            _ if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(no_response(nodes)),
-            _ => tokio::time::sleep(RETRY_INTERVAL).await,
+        if let Some((cluster, warning)) = probe.choose()? {
+            let usable = nodes.iter().copied().filter(|node| !probe.is_in_other_cluster(node, cluster)).collect();
+            let client = Client::with_keys(usable, cluster, keys.cloned())?;
+            return Ok(Some(Chosen { cluster, client, warning }));
         }
+        if probe.has_silent {
+            return Ok(None);
+        }
+        if let Some(why) = &probe.refusal {
+            return Err(Error::denied(why, why.date_error()));
+        }
+
+        // No node listens, but one may be restarting. Another attempt needs time for the pause, and for a response.
+        if Instant::now() + 2 * RETRY_INTERVAL >= give_up {
+            return Err(no_response(nodes));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -69,59 +77,73 @@ pub fn no_response(nodes: &[SocketAddr]) -> Error {
 /// What the nodes have answered.
 #[derive(Default)]
 pub struct ClusterProbe {
+    /// The nodes that have answered, by their cluster.
     pub clusters: BTreeMap<Uuid, Vec<SocketAddr>>,
-    /// A node does not accept this client.
+    /// Why a node does not accept this client, if one does not.
     pub refusal: Option<NetError>,
     /// A node may be running, but has not answered in time.
     pub has_silent: bool,
 }
 
 impl ClusterProbe {
-    /// Ask all nodes at the same time.
-    pub async fn of(client: &Client, nodes: &[SocketAddr], mut deadline: Instant) -> ClusterProbe {
-        let (mut probe, begun, limit) = (ClusterProbe::default(), Instant::now(), deadline);
+    /// Ask all nodes at the same time. After the first answer, the others get only [a short time](OTHERS_TIME).
+    pub async fn of(client: &Client, nodes: &[SocketAddr], deadline: Instant) -> ClusterProbe {
+        let begun = Instant::now();
         let ask = |node| async move {
-            let (status, ()) = tokio::join!(client.status_of(node, limit), client.learn_revocations(node, limit));
+            let (status, ()) = tokio::join!(client.status_of(node, deadline), client.learn_revocations(node, deadline));
             (node, status)
         };
         let mut answers: FuturesUnordered<_> = nodes.iter().copied().map(ask).collect();
-        while let Ok(Some((node, answer))) = timeout_at(deadline.into(), answers.next()).await {
+
+        let mut probe = ClusterProbe::default();
+        let mut wait_until = deadline;
+        while let Ok(Some((node, answer))) = timeout_at(wait_until.into(), answers.next()).await {
             match answer {
                 Ok(status) => {
                     probe.clusters.entry(status.cluster).or_default().push(node);
-                    deadline = deadline.min(begun + 2 * begun.elapsed() + OTHERS_TIME);
+                    wait_until = wait_until.min(begun + 2 * begun.elapsed() + OTHERS_TIME);
                 }
                 Err(why) if why.is_failed_handshake() => probe.refusal = Some(why),
                 Err(why) => probe.has_silent |= !why.nothing_listens(),
             }
         }
-        ClusterProbe { has_silent: probe.has_silent || !answers.is_empty(), ..probe }
+        probe.has_silent |= !answers.is_empty();
+        probe
     }
 
     /// The cluster to use, and a warning if there are former ones. `None`: no node has answered.
     pub fn choose(&self) -> Result<Option<(Uuid, Option<String>)>> {
-        let is_current = |cluster: &&Uuid| !self.clusters.keys().any(|other| lineage::supersedes(*other, **cluster));
-        let (current, former): (Vec<&Uuid>, Vec<&Uuid>) = self.clusters.keys().partition(is_current);
-        let list = |clusters: &[&Uuid]| {
-            let nodes =
-                |cluster| self.clusters[cluster].iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
-            clusters
-                .iter()
-                .map(|cluster| format!("cluster {cluster} at {}", nodes(cluster)))
-                .collect::<Vec<_>>()
-                .join(" and ")
-        };
-        let warning = || {
-            let (former, current) = (list(&former), list(&current));
-            format!("`keelfs recover` has replaced {former} with {current}: stop the old nodes, which are not used")
-        };
+        let is_replaced = |cluster: &Uuid| self.clusters.keys().any(|other| lineage::supersedes(*other, *cluster));
+        let (former, current): (Vec<Uuid>, Vec<Uuid>) = self.clusters.keys().copied().partition(is_replaced);
         match current[..] {
             [] => Ok(None),
-            [cluster] => Ok(Some((*cluster, (!former.is_empty()).then(warning)))),
+            [cluster] if former.is_empty() => Ok(Some((cluster, None))),
+            [cluster] => {
+                let former = self.describe(&former);
+                let current = self.describe(&current);
+                let warning = format!(
+                    "`keelfs recover` has replaced {former} with {current}: stop the old nodes, which are not used"
+                );
+                Ok(Some((cluster, Some(warning))))
+            }
             _ => Err(Error::other(format!(
                 "the nodes belong to different clusters, {}: name those of only one",
-                list(&current)
+                self.describe(&current)
             ))),
         }
+    }
+
+    fn is_in_other_cluster(&self, node: &SocketAddr, cluster: Uuid) -> bool {
+        self.clusters.iter().any(|(other, nodes)| *other != cluster && nodes.contains(node))
+    }
+
+    /// These clusters with the addresses of their nodes, for a message.
+    fn describe(&self, clusters: &[Uuid]) -> String {
+        let mut parts = Vec::new();
+        for cluster in clusters {
+            let nodes: Vec<String> = self.clusters[cluster].iter().map(SocketAddr::to_string).collect();
+            parts.push(format!("cluster {cluster} at {}", nodes.join(",")));
+        }
+        parts.join(" and ")
     }
 }

@@ -1,7 +1,10 @@
-//! The conditional writes of one client to one file wait in a queue.
+//! Queues the conditional writes of one client to one file, so that those which must fail cost no log entry.
 //!
-//! Of many that expect the same version, at most one succeeds. The others wait for it, and then learn from a query that
-//! they have lost, which needs no log entry. No command is sent for them, so exactly-once execution is not concerned.
+//! For example, 100 tasks have read version 41 of a counter, and each calls `compare_and_swap`. At most one can
+//! succeed. The other 99 wait for it here, and then learn from a query that the version has changed.
+//!
+//! The queue is only an optimization: the cluster still compares the version of each write that is sent. No command is
+//! sent for a write that fails here, so exactly-once execution is not affected.
 
 use crate::fs::{Ino, Location, Name};
 use parking_lot::Mutex;
@@ -10,45 +13,63 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
-/// After this time, a write leaves the queue: the one before it waits for the cluster.
+/// After this time, a write stops waiting for its turn, because the write before it seems to wait for the cluster.
 const WAIT_TIME: Duration = Duration::from_millis(250);
 
-type Queue = Arc<tokio::sync::Mutex<()>>;
+/// A file, by its directory and its name.
+type FileKey = (Ino, Name);
+
+/// The queues of the files that are being written.
+#[derive(Default)]
+pub struct WriteQueues {
+    by_file: Mutex<HashMap<FileKey, Queue>>,
+}
 
 #[derive(Default)]
-pub struct WriteQueues(Mutex<HashMap<(Ino, Name), (Queue, usize)>>);
+struct Queue {
+    /// The write whose turn it is holds this lock.
+    lock: Arc<tokio::sync::Mutex<()>>,
+    /// How many writes are running or waiting. The last one removes the queue.
+    writes: usize,
+}
 
-/// A place in the queue of a file.
+/// The turn of one write. Dropping it lets the next write to the file begin.
 pub struct Turn<'a> {
     queues: &'a WriteQueues,
-    file: (Ino, Name),
+    file: FileKey,
+    /// `None`: the write has stopped waiting, and runs out of turn.
     guard: Option<OwnedMutexGuard<()>>,
-    /// Another write came first, and has ended.
+    /// Another write came first, and has ended. So the file may have a new version.
     pub has_followed: bool,
 }
 
 impl WriteQueues {
-    pub async fn take(&self, at: &Location) -> Turn<'_> {
+    /// Wait for the earlier writes to this file, but no longer than [`WAIT_TIME`].
+    pub async fn wait_for_turn(&self, at: &Location) -> Turn<'_> {
         let file = (at.parent, at.name.clone());
-        let (queue, is_contended) = {
-            let mut queues = self.0.lock();
-            let (queue, users) = queues.entry(file.clone()).or_default();
-            *users += 1;
-            (queue.clone(), *users > 1)
+        let (lock, is_contended) = {
+            let mut by_file = self.by_file.lock();
+            let queue = by_file.entry(file.clone()).or_default();
+            queue.writes += 1;
+            (queue.lock.clone(), queue.writes > 1)
         };
-        let mut place = Turn { queues: self, file, guard: None, has_followed: false };
-        place.guard = tokio::time::timeout(WAIT_TIME, queue.lock_owned()).await.ok();
-        place.has_followed = is_contended && place.guard.is_some();
-        place
+
+        // The turn exists before the wait, so that the count is corrected also if this future is dropped.
+        let mut turn = Turn { queues: self, file, guard: None, has_followed: false };
+        turn.guard = tokio::time::timeout(WAIT_TIME, lock.lock_owned()).await.ok();
+        turn.has_followed = is_contended && turn.guard.is_some();
+        turn
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut queues = self.queues.0.lock();
-        match queues.get_mut(&self.file) {
-            Some((_, users @ 2..)) => *users -= 1,
-            _ => drop(queues.remove(&self.file)),
+        let mut by_file = self.queues.by_file.lock();
+        match by_file.get_mut(&self.file) {
+            Some(queue) if queue.writes > 1 => queue.writes -= 1,
+            _ => {
+                by_file.remove(&self.file);
+            }
         }
     }
 }

@@ -1,4 +1,8 @@
-//! Reading one version of a file.
+//! Reads one version of a file.
+//!
+//! A large file takes many requests, and another client may write between two of them. So each response has the version
+//! of the file, and a [`Reader`] compares it with that of the first response. If they differ, the reader fails, and
+//! [`Client::read`] begins again. Bytes of two versions are never mixed.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -35,11 +39,13 @@ pub struct Reader {
     client: Client,
     path: TreePath,
     ino: Ino,
+    /// The version and the size that the file had at the first read.
     head: Head,
-    /// Read, and not returned yet.
+    /// The first chunk, until it is returned.
     first: Bytes,
-    /// Of the next chunk.
+    /// The offset of the next chunk.
     offset: u64,
+    /// Keeps a large file if it is removed.
     _in_use: Option<InUse>,
 }
 
@@ -62,12 +68,13 @@ impl Client {
     async fn read_whole(&self, path: &Path) -> Result<Contents> {
         let mut attempts = 1;
         loop {
-            let (mut reader, mut bytes) = (self.open(path).await?, Vec::new());
+            let mut reader = self.open(path).await?;
             if reader.size() > WHOLE_READ_BYTES_MAX {
                 let why =
                     format!("it has {} bytes, and the limit is {WHOLE_READ_BYTES_MAX}; open it instead", reader.size());
                 return Err(Error::new(ErrorKind::InvalidInput, why).during("read", &reader.path));
             }
+            let mut bytes = Vec::new();
             match reader.copy_to(&mut bytes).await {
                 Err(error) if error.kind() == ErrorKind::Changed && attempts < ATTEMPTS => attempts += 1,
                 copied => return copied.map(|_| Contents { bytes, version: reader.version() }),
@@ -98,7 +105,7 @@ impl Client {
             check_is_file(&file)?;
             let mut in_use = None;
             if file.size > FIRST_BYTES.into() {
-                // Only a session can have open files.
+                // The file needs further reads, so keep it open. Only a session can have open files.
                 self.proxy.session(self.deadline()).await?;
                 in_use = self.proxy.keep_open(file.ino);
             }
@@ -110,8 +117,8 @@ impl Client {
         }
     }
 
-    /// Begin to read a file that was found at this path, with a chunk of so many bytes. The file is not kept if it is
-    /// removed.
+    /// Begin to read a file that was found at this path, with a first chunk of `first_bytes`. The reader does not keep
+    /// the file open, so it fails if the file is removed.
     pub(crate) async fn open_inode(&self, path: &TreePath, ino: Ino, first_bytes: u32) -> Result<Reader> {
         let (head, first) = self.read_range(ino, 0, first_bytes).await?;
         Ok(Reader { client: self.clone(), path: path.clone(), ino, head, first, offset: 0, _in_use: None })
@@ -152,14 +159,17 @@ impl Reader {
     async fn read_next(&self) -> Result<Bytes> {
         match self.client.read_range(self.ino, self.offset, BODY_BYTES_MAX as u32).await {
             Ok((head, bytes)) if head == self.head && !bytes.is_empty() => Ok(bytes),
-            Err(error) if error.kind() != ErrorKind::NotFound || self.ino.snapshot().is_some() => Err(error),
-            _ => Err(changed()),
+            Ok(_) => Err(changed()),
+            // A live file that is gone counts as changed. In a snapshot, it means that the snapshot was deleted.
+            Err(error) if error.kind() == ErrorKind::NotFound && self.ino.snapshot().is_none() => Err(changed()),
+            Err(error) => Err(error),
         }
     }
 
     /// Write the rest of the file to `destination`, and flush that. Returns the number of bytes.
     pub async fn copy_to(&mut self, destination: &mut (impl AsyncWrite + Unpin + ?Sized)) -> Result<u64> {
-        let (begin, path) = (self.offset, self.path.clone());
+        let begin = self.offset;
+        let path = self.path.clone();
         let failed = |why| Error::from(why).during("copy", &path);
         while let Some(chunk) = self.chunk().await? {
             destination.write_all(&chunk).await.map_err(failed)?;

@@ -1,4 +1,7 @@
-//! Removing files and directories.
+//! Removes files and directories.
+//!
+//! No command removes a whole tree. So [`remove_entry`] lists a page of a directory, removes those entries, many at a
+//! time, and then tries the directory again. That is repeated until the directory is empty, and can be removed itself.
 
 use super::calls::{Client, Pages};
 use super::error::Result;
@@ -10,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// Commands in flight.
+/// How many names are removed at the same time.
 const AT_ONCE: usize = 128;
 
 /// A name that is to be removed.
@@ -19,8 +22,15 @@ struct Removal {
     name: Name,
     ino: Ino,
     kind: FileKind,
-    /// The number of the listing that contained it.
+    /// The number of the [`Listing`] that contained the name. `None` for the name with which the removal began.
     listing: Option<u64>,
+}
+
+/// A page of a directory, whose entries are being removed.
+struct Listing {
+    /// The directory, which is tried again after these entries.
+    directory: Removal,
+    entries_left: usize,
 }
 
 impl Removal {
@@ -43,8 +53,11 @@ impl Client {
     }
 
     async fn remove_name(&self, path: &Path, command: fn(Location) -> Command) -> Result {
-        TreePath::with(path, "remove", |path| async move { Ok(self.run(command(self.locate(&path).await?)).await?) })
-            .await
+        let remove = |path| async move {
+            let location = self.locate(&path).await?;
+            Ok(self.run(command(location)).await?)
+        };
+        TreePath::with(path, "remove", remove).await
     }
 
     /// Remove a file, or a directory with everything in it. This takes one step for each name, so others can see a part
@@ -61,37 +74,45 @@ impl Client {
 
 /// Remove an entry, whatever it is. What others create in it meanwhile is removed as well.
 ///
-/// Not recursive: each reply would pass through one future for each level of the tree.
+/// This is a loop and not a recursion, in which each reply would pass through one future for each level of the tree.
 pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
-    let (mut waiting, mut running) = (vec![Removal::new(parent, entry.clone(), None)], FuturesUnordered::new());
-    // By listing: the directory, which is tried again afterwards, and how many of the listed entries are left.
-    let (mut listed, mut listings) = (HashMap::<u64, (Removal, usize)>::new(), 0);
+    let mut waiting = vec![Removal::new(parent, entry.clone(), None)];
+    let mut running = FuturesUnordered::new();
+    let mut listings = HashMap::<u64, Listing>::new();
+    let mut last_number = 0;
     loop {
-        while running.len() < AT_ONCE
-            && let Some(removal) = waiting.pop()
-        {
-            running.push(async move { remove(client, &removal).await.map(|entries| (removal, entries)) });
+        while running.len() < AT_ONCE {
+            let Some(removal) = waiting.pop() else { break };
+            running.push(async move { remove_or_list(client, &removal).await.map(|entries| (removal, entries)) });
         }
-        let Some((removal, entries)) = running.next().await.transpose()? else { return Ok(()) };
+        let Some(result) = running.next().await else { return Ok(()) };
+        let (removal, entries) = result?;
+
+        // A directory that has entries waits until they are removed.
         if !entries.is_empty() {
-            listings += 1;
-            let (directory, count) = (removal.ino, entries.len());
-            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(directory, entry, Some(listings))));
-            listed.insert(listings, (removal, count));
-        } else if let Some(listing) = removal.listing
-            && let Some((directory, left)) = listed.remove(&listing)
-        {
-            match left {
-                1 => waiting.push(directory),
-                _ => drop(listed.insert(listing, (directory, left - 1))),
-            }
+            last_number += 1;
+            let entries_left = entries.len();
+            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(removal.ino, entry, Some(last_number))));
+            listings.insert(last_number, Listing { directory: removal, entries_left });
+            continue;
+        }
+
+        // The name is gone. If it was the last one of its listing, its directory is tried again.
+        let Some(number) = removal.listing else { continue };
+        let Some(mut listing) = listings.remove(&number) else { continue };
+        listing.entries_left -= 1;
+        if listing.entries_left == 0 {
+            waiting.push(listing.directory);
+        } else {
+            listings.insert(number, listing);
         }
     }
 }
 
-/// Remove a name. Of a directory that is not empty, returns some entries instead.
-async fn remove(client: &Client, removal: &Removal) -> Result<Vec<DirectoryEntry>, Failure> {
-    let (parent, expected) = (removal.parent, Some(removal.ino));
+/// Remove a name, and return no entries. If it is a directory that is not empty, return a page of its entries instead.
+async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Vec<DirectoryEntry>, Failure> {
+    let parent = removal.parent;
+    let expected = Some(removal.ino);
     if removal.kind != FileKind::Directory {
         let command = Command::Unlink { parent, name: removal.name.clone(), expected };
         return ignore_missing(client.run(command).await).map(|()| Vec::new());
@@ -104,13 +125,14 @@ async fn remove(client: &Client, removal: &Removal) -> Result<Vec<DirectoryEntry
         }
         let command = Command::RemoveDirectory { parent, name: removal.name.clone(), expected };
         match client.run(command).await {
+            // Somebody has created an entry since the listing.
             Err(Failure::Refused(Refusal::NotEmpty)) => {}
             removed => return ignore_missing(removed).map(|()| Vec::new()),
         }
     }
 }
 
-/// Somebody else may have removed or replaced it, or it expired.
+/// A removal also succeeds if somebody else has removed or replaced the file, or if the file has expired.
 fn ignore_missing(removed: Result<(), Failure>) -> Result<(), Failure> {
     match removed {
         Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::Raced)) | Ok(()) => Ok(()),

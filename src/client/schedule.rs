@@ -12,33 +12,33 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Schedule {
-    /// The names of its snapshots begin with it.
+    /// The name, with which the names of its snapshots begin.
     pub name: String,
-    /// The time between two of them.
+    /// The time between two snapshots.
     pub every: Duration,
-    /// How many of them stay.
+    /// How many snapshots stay.
     pub keep: u32,
     /// Why its last run has failed, or why its snapshots were given up since.
     pub failure: Option<String>,
 }
 
 impl Client {
-    /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root, with
-    /// a key that is not limited.
+    /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root,
+    /// with a certificate that is not scoped.
     pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
         let command = schedule_command(name, every, keep);
         self.manage(command).await.map(drop).map_err(|error| error.during("set the schedule", &quoted(name)))
     }
 
-    /// Remove a schedule. Its snapshots stay. Only for root, with a key that is not limited.
+    /// Remove a schedule. Its snapshots stay. Only for root, with a certificate that is not scoped.
     pub async fn remove_schedule(&self, name: &str) -> Result {
         let command = checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Unschedule { name });
         self.manage(command).await.map(drop).map_err(|error| error.during("remove the schedule", &quoted(name)))
     }
 
-    /// All schedules, by name. Not for a key that is limited to a directory.
+    /// All schedules, by name. Not for a certificate that is scoped to a directory.
     pub async fn schedules(&self) -> Result<Vec<Schedule>> {
-        let all = self.about_snapshots(self.ask(ask::snapshot_settings()).await).await?.schedules;
+        let all = self.ask_about_snapshots(ask::snapshot_settings()).await?.schedules;
         let shown = all.into_iter().map(|(name, schedule)| Schedule {
             name: text(&name).into(),
             every: Duration::from_nanos(schedule.every_ns),

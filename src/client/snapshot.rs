@@ -1,4 +1,8 @@
-//! Snapshots: taking, reading and deleting them.
+//! Takes, lists, reads and deletes snapshots.
+//!
+//! The files of a snapshot have inode numbers of their own, so the ordinary queries can read them. A [`Snapshot`] is
+//! therefore only a client whose paths begin at the snapshot's root: its `read("/notes")` is [`Client::read`] from
+//! there. [`Snapshot::restore`] is in `backup/restore/snapshot.rs`.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -6,11 +10,12 @@ use super::metadata::{DirEntry, Metadata, system_time};
 use super::path::TreePath;
 use super::read::{Contents, Reader};
 use crate::fs::{
-    Command, Ino, LogIndex, Name, Refusal, Reply, Shortage, SnapshotCommand, SnapshotEntry, SnapshotSize, Verdict,
-    is_snapshot_name,
+    Answer, Command, Ino, LogIndex, Name, Refusal, Reply, Shortage, SnapshotCommand, SnapshotEntry, SnapshotSize,
+    Verdict, is_snapshot_name,
 };
 use crate::limits::{NAME_BYTES_MAX, SNAPSHOTS_MAX};
-use crate::proxy::{Failure, ask};
+use crate::proxy::Failure;
+use crate::proxy::ask::{self, Ask, Within};
 use crate::text::{printable, size};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -27,19 +32,21 @@ pub const SNAPSHOTS_RISK: &str = "the owner of a directory can read its .snapsho
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub(crate) entry: SnapshotEntry,
-    /// Its paths begin in the snapshot.
+    /// A client whose paths begin at the root of the snapshot.
     pub(crate) client: Client,
 }
 
-/// What a snapshot has, and neither the newer ones nor the live tree. Older snapshots may have it too.
+/// The space for what a snapshot has, but neither the newer snapshots nor the live tree. Older snapshots may have it
+/// too.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SnapshotUsage {
     /// The snapshot.
     pub snapshot: Snapshot,
-    /// On the disk of each node.
+    /// The bytes on the disk of each node.
     pub disk_bytes: u64,
-    /// In the memory of each node. An upper estimate, which counts for [the limit](Client::snapshot_memory_limit).
+    /// The bytes in the memory of each node. This is an upper estimate, which counts for
+    /// [the limit](Client::snapshot_memory_limit).
     pub memory_bytes: u64,
 }
 
@@ -47,7 +54,7 @@ pub struct SnapshotUsage {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FileVersion {
-    /// As in the newest tree that has this version.
+    /// The metadata in the newest tree that has this version.
     pub metadata: Metadata,
     /// The snapshots that have it, oldest first.
     pub snapshots: Vec<Snapshot>,
@@ -68,12 +75,16 @@ pub struct RestoreOptions {
 /// What a restore does with what is at its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
+    /// Fail, unless the path is free or an empty directory.
     Refuse,
+    /// Delete what is there.
     Replace,
+    /// Keep what is there, and add only the missing names.
     Keep,
 }
 
-/// What the errors of a restore call its options, so that the caller can follow their advice.
+/// The names of a restore's options, for the advice in errors. They are flags for the command line, and methods for the
+/// library.
 pub struct OptionNames {
     pub to: &'static str,
     pub missing: &'static str,
@@ -118,8 +129,8 @@ impl RestoreOptions {
 }
 
 impl Client {
-    /// Take a snapshot of the whole tree, and return its [index](Snapshot::index). It has all changes that have completed
-    /// on any mount. Only for root, with a key that is not limited.
+    /// Take a snapshot of the whole tree, and return its [index](Snapshot::index). It has all changes that have
+    /// completed on any mount. Only for root, with a certificate that is not scoped.
     ///
     /// ```
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
@@ -141,21 +152,21 @@ impl Client {
     /// ```
     pub async fn create_snapshot(&self, name: &str) -> Result<u64> {
         let create = |name| SnapshotCommand::Create { name, verdict: Verdict::default() };
-        let reply = self.manage(checked_name(name, NAME_BYTES_MAX).map(create)).await;
-        let LogIndex(index) = ask::typed(reply.map_err(|error| error.during("create the snapshot", &quoted(name)))?)?;
+        let command = checked_name(name, NAME_BYTES_MAX).map(create);
+        let reply = self.manage(command).await.map_err(|error| error.during("create the snapshot", &quoted(name)))?;
+        let LogIndex(index) = ask::typed(reply)?;
         Ok(index)
     }
 
-    /// Delete a snapshot. Only for root, with a key that is not limited.
+    /// Delete a snapshot. Only for root, with a certificate that is not scoped.
     pub async fn delete_snapshot(&self, name: &str) -> Result {
-        let deleted =
-            self.manage(checked_name(name, NAME_BYTES_MAX).map(|name| SnapshotCommand::Delete { name })).await;
-        deleted.map(drop).map_err(|error| error.during("delete the snapshot", &quoted(name)))
+        let command = checked_name(name, NAME_BYTES_MAX).map(|name| SnapshotCommand::Delete { name });
+        self.manage(command).await.map(drop).map_err(|error| error.during("delete the snapshot", &quoted(name)))
     }
 
-    /// All snapshots, oldest first. A key that is limited to a directory gets those which have that directory.
+    /// All snapshots, oldest first. A certificate that is scoped to a directory gets those which have that directory.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>> {
-        let entries = self.about_snapshots(self.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await).await?;
+        let entries = self.ask_about_snapshots(ask::snapshots(Ino::ROOT, Ino::ROOT)).await?;
         let open = |entry: SnapshotEntry| {
             let mut client = self.clone();
             client.root = entry.directory.ino;
@@ -170,10 +181,10 @@ impl Client {
         found.ok_or_else(|| missing("list").during("read the snapshot", &quoted(name)))
     }
 
-    /// All snapshots with what they keep, oldest first. Not for a key that is limited to a directory.
+    /// All snapshots with the space that they take, oldest first. Not for a certificate that is scoped to a directory.
     pub async fn snapshot_usage(&self) -> Result<Vec<SnapshotUsage>> {
         let all = self.snapshots().await?;
-        let sizes = self.about_snapshots(self.ask(ask::snapshot_sizes()).await).await?;
+        let sizes = self.ask_about_snapshots(ask::snapshot_sizes()).await?;
         let usage = |snapshot: Snapshot| {
             let SnapshotSize { disk_bytes, memory_bytes } = *sizes.get(&snapshot.entry.index)?;
             Some(SnapshotUsage { snapshot, disk_bytes, memory_bytes })
@@ -183,10 +194,11 @@ impl Client {
 
     /// How much memory all snapshots together may take in each node, in bytes.
     pub async fn snapshot_memory_limit(&self) -> Result<u64> {
-        Ok(self.about_snapshots(self.ask(ask::snapshot_settings()).await).await?.memory_bytes_max)
+        Ok(self.ask_about_snapshots(ask::snapshot_settings()).await?.memory_bytes_max)
     }
 
-    /// Change that limit, from the next snapshot on. Only for root, with a key that is not limited.
+    /// Change the [memory limit](Client::snapshot_memory_limit), from the next snapshot on. Only for root, with a
+    /// certificate that is not scoped.
     pub async fn set_snapshot_memory_limit(&self, bytes: u64) -> Result {
         let set = self.manage(Ok(SnapshotCommand::SetMemoryLimit { bytes })).await;
         set.map(drop).map_err(|error| error.during("set", &"the limit of snapshots"))
@@ -194,16 +206,18 @@ impl Client {
 
     /// The versions that a path has in the snapshots and now, oldest first.
     pub async fn history(&self, path: impl AsRef<Path>) -> Result<Vec<FileVersion>> {
-        self.versions(path.as_ref(), false).await
+        let follows_links = false;
+        self.versions(path.as_ref(), follows_links).await
     }
 
+    /// As [`Client::history`], and optionally through symbolic links, which may lead elsewhere in each tree.
     pub(crate) async fn versions(&self, path: &Path, follows_links: bool) -> Result<Vec<FileVersion>> {
         TreePath::with(path, "list the versions of", |path| async move {
             let snapshots = self.snapshots().await?;
-            let mut trees: Vec<_> =
+            let mut lookups: Vec<_> =
                 snapshots.iter().map(|snapshot| snapshot.client.version_at(&path, follows_links)).collect();
-            trees.push(self.version_at(&path, follows_links));
-            let versions = group_versions(try_join_all(trees).await?, &snapshots);
+            lookups.push(self.version_at(&path, follows_links));
+            let versions = group_versions(try_join_all(lookups).await?, &snapshots);
             if versions.is_empty() {
                 return Err(Error::new(ErrorKind::NotFound, "neither the tree nor a snapshot has this path"));
             }
@@ -212,6 +226,7 @@ impl Client {
         .await
     }
 
+    /// What this client's tree has at a path, if anything.
     async fn version_at(&self, path: &TreePath, follows_links: bool) -> Result<Option<Metadata>> {
         let mut real = path.clone();
         if follows_links {
@@ -228,15 +243,16 @@ impl Client {
         }
     }
 
-    /// What is wrong, and what to do, if a call such as `chmod` has made a real directory of `.snapshots`.
+    /// A call such as `chmod` can make a real directory of `.snapshots`, which then hides the snapshots. If that has
+    /// happened, this returns a description of the problem, and advice.
     pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
         let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";
         Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
     }
 
-    /// For the message that the disks are full: how much data the snapshots keep. It names none, because the sizes do
-    /// not tell which snapshots share that data, nor whether the cluster will give them up by itself.
+    /// How much data the snapshots keep, for the message that the disks are full. The text names no snapshot, because
+    /// the sizes do not tell which snapshots share that data, nor whether the cluster will give them up by itself.
     pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
         let bytes: u64 = all.iter().map(|usage| usage.disk_bytes).sum();
@@ -244,8 +260,9 @@ impl Client {
             .then(|| format!("snapshots keep {} of deleted data; if this lasts, see `keelfs status`", size(bytes)))
     }
 
-    pub(super) async fn about_snapshots<T>(&self, answer: Result<T, Failure>) -> Result<T> {
-        let error = match answer {
+    /// Send a query about snapshots, and say what to do about a refusal.
+    pub(super) async fn ask_about_snapshots<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T> {
+        let error = match self.ask(ask).await {
             Ok(answer) => return Ok(answer),
             Err(failure @ Failure::Refused(Refusal::NotPermitted)) => {
                 Error::from(failure).and("use a certificate for the whole tree")
@@ -255,7 +272,8 @@ impl Client {
         Err(error.during("ask about", &"snapshots"))
     }
 
-    /// Execute a command, and say what to do about a refusal.
+    /// Execute a command, and say what to do about a refusal. If the command could not be built, that error is
+    /// returned, so that the caller has only one error to label.
     pub(super) async fn manage(&self, command: Result<SnapshotCommand>) -> Result<Reply> {
         let command = command?;
         let is_schedule = matches!(command, SnapshotCommand::Schedule { .. } | SnapshotCommand::Unschedule { .. });
@@ -289,7 +307,8 @@ impl Snapshot {
         text(&self.entry.name)
     }
 
-    /// The entry that has created it. A [watcher](super::WatchOptions::since) can continue from there.
+    /// The index of the log entry that has created the snapshot. A [watcher](super::WatchOptions::since) can continue
+    /// from there.
     pub fn index(&self) -> u64 {
         self.entry.index.0
     }
@@ -335,6 +354,8 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
             previous_version = None;
             continue;
         };
+
+        // The same version continues the last group, which then gets the metadata of this newer tree.
         let version = Some(metadata.version());
         let group = if version == previous_version { versions.pop() } else { None };
         let mut holders = group.map(|group| group.snapshots).unwrap_or_default();
@@ -345,6 +366,7 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
     versions
 }
 
+/// Check the name of a snapshot or a schedule.
 pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
     if let Ok(valid) = Name::new(name.as_bytes())
         && name.len() <= bytes_max
@@ -359,7 +381,7 @@ pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
     Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
-/// The cluster accepts only names in UTF-8.
+/// The name of a snapshot or a schedule as text. The cluster accepts only such names in UTF-8.
 pub(super) fn text(name: &Name) -> &str {
     str::from_utf8(name.as_bytes()).unwrap_or_default()
 }
@@ -368,6 +390,7 @@ pub(super) fn quoted(name: &str) -> String {
     format!("'{}'", printable(name.as_bytes()))
 }
 
+/// The error for an unknown name. `subcommand` is that of `keelfs snapshot` which lists the names.
 fn missing(subcommand: &str) -> Error {
     Error::new(ErrorKind::NotFound, format!("there is none of this name; see `keelfs snapshot {subcommand}`"))
 }

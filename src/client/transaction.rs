@@ -1,4 +1,8 @@
-//! Changing several files in one step.
+//! Changes several files in one step.
+//!
+//! A [`Transaction`] only collects checks and changes by path, such as "if `/stock` has version 41, write `/stock` and
+//! `/sold`". [`Client::commit`] looks up the directory of each path, and passes the result to the proxy. The proxy
+//! sends the contents, and one log entry then makes all changes, or none.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -39,7 +43,7 @@ enum Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Committed {
-    /// Its entry in the log, which is the index of its [events](super::Event).
+    /// The index of the transaction's log entry, which is also the index of its [events](super::Event).
     pub index: u64,
     /// For each change in order, the version that the written or renamed-to path has now. 0: there is none.
     pub versions: Vec<u64>,
@@ -67,7 +71,7 @@ impl Transaction {
         self.write_with_mode(path, contents, MODE)
     }
 
-    /// The same, with the permissions that the file gets if it is created, instead of `0o644`.
+    /// As [`Transaction::write`], with the permissions that the file gets if it is created, instead of `0o644`.
     pub fn write_with_mode(self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>, mode: u32) -> Transaction {
         self.change(path.as_ref(), Change::Write { contents: contents.into().into(), mode, is_ephemeral: false })
     }
@@ -87,7 +91,7 @@ impl Transaction {
         self.change(path.as_ref(), Change::Remove)
     }
 
-    /// New files get their modes as with cp(1).
+    /// Apply the client's umask to the modes of new files, as cp(1) does.
     pub(crate) async fn with_umask_of(mut self, client: &Client) -> Result<Transaction> {
         for (path, change) in &mut self.changes {
             if let Change::Write { mode, .. } = change {
@@ -115,6 +119,7 @@ impl Transaction {
         })
     }
 
+    /// Make the checks that need no cluster.
     pub(super) fn validate(&self) -> Result {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why).during("commit", &"the transaction"));
         if self.checks.len().max(self.changes.len()) > TRANSACTION_STEPS_MAX {
@@ -126,25 +131,37 @@ impl Transaction {
                 "it writes more than {TRANSACTION_BYTES_MAX} bytes; copy the files first, and rename them"
             ));
         }
-        // Directories are looked up before the first change, so such a path would mean something else than it says.
-        let mut renamed: Vec<TreePath> = Vec::new();
-        for (path, change) in &self.changes {
-            let to = if let Change::RenameTo(to) = change { Some(to) } else { None };
-            let paths = [path].into_iter().chain(to).filter_map(|path| TreePath::new(path.as_os_str().as_bytes()).ok());
-            let paths: Vec<TreePath> = paths.collect();
-            for (path, above) in paths.iter().flat_map(|path| renamed.iter().map(move |above| (path, above))) {
-                if path_below(path.as_bytes(), above.as_bytes()).is_some_and(|rest| !rest.is_empty()) {
-                    return invalid(format!("{path} is changed after {above} is renamed; change it before"));
-                }
-            }
-            renamed.extend(paths.into_iter().filter(|_| to.is_some()));
+        match self.find_change_below_rename() {
+            Some((path, above)) => invalid(format!("{path} is changed after {above} is renamed; change it before")),
+            None => Ok(()),
         }
-        Ok(())
     }
 
-    /// The error for the check or change at this position.
+    /// Find a changed path that lies below the source or the target of an earlier rename, and return both paths. All
+    /// directories are looked up before the first change, so such a path would mean something else than it says.
+    fn find_change_below_rename(&self) -> Option<(TreePath, TreePath)> {
+        // Invalid paths are reported when they are looked up.
+        let parse = |path: &Path| TreePath::new(path.as_os_str().as_bytes()).ok();
+        let mut renamed: Vec<TreePath> = Vec::new();
+        for (path, change) in &self.changes {
+            let mut paths = Vec::from_iter(parse(path));
+            if let Change::RenameTo(to) = change {
+                paths.extend(parse(to));
+            }
+            for path in &paths {
+                if let Some(above) = renamed.iter().find(|above| is_below(path, above)) {
+                    return Some((path.clone(), above.clone()));
+                }
+            }
+            if matches!(change, Change::RenameTo(_)) {
+                renamed.extend(paths);
+            }
+        }
+        None
+    }
+
+    /// The error for the check or change at this position. The positions count the checks first, and then the changes.
     fn refused(&self, position: usize, why: Refusal) -> Error {
-        let shown = |path: &Path| printable(path.as_os_str().as_bytes());
         let error = match (self.checks.get(position), why) {
             (Some((path, Condition::Version(wanted))), Refusal::VersionMismatch { current: LogIndex(current) }) => {
                 let why = match (wanted, current) {
@@ -157,26 +174,37 @@ impl Transaction {
             (Some((path, Condition::Token(token))), _) => {
                 Error::new(ErrorKind::LockLost, format!("{} has no exclusive lock with token {token}", shown(path)))
             }
-            (_, why) => {
-                let error = Error::from(Failure::from(why)).and("nothing was changed");
-                return match self.changes.get(position.wrapping_sub(self.checks.len())) {
-                    Some((from, Change::RenameTo(to))) => {
-                        error.during("move", &format!("{} to {}", shown(from), shown(to)))
-                    }
-                    Some((path, Change::Write { .. })) if error.kind() == ErrorKind::WrongKind => {
-                        let why = "is a symbolic link or a special file; name a regular file; nothing was changed";
-                        Error::new(ErrorKind::WrongKind, why).during("write", &shown(path))
-                    }
-                    Some((path, change)) => error.during(change.action(), &shown(path)),
-                    None => error,
-                };
-            }
+            (_, why) => return self.refused_change(position, why),
         };
         error.and("nothing was changed").during("commit", &"the transaction")
     }
+
+    /// The error for any other refusal. It names the change, if the position is that of a change.
+    fn refused_change(&self, position: usize, why: Refusal) -> Error {
+        let error = Error::from(Failure::from(why)).and("nothing was changed");
+        let change = position.checked_sub(self.checks.len()).and_then(|position| self.changes.get(position));
+        match change {
+            Some((from, Change::RenameTo(to))) => error.during("move", &format!("{} to {}", shown(from), shown(to))),
+            Some((path, Change::Write { .. })) if error.kind() == ErrorKind::WrongKind => {
+                let why = "is a symbolic link or a special file; name a regular file; nothing was changed";
+                Error::new(ErrorKind::WrongKind, why).during("write", &shown(path))
+            }
+            Some((path, change)) => error.during(change.action(), &shown(path)),
+            None => error,
+        }
+    }
+}
+
+fn is_below(path: &TreePath, directory: &TreePath) -> bool {
+    path_below(path.as_bytes(), directory.as_bytes()).is_some_and(|rest| !rest.is_empty())
+}
+
+fn shown(path: &Path) -> String {
+    printable(path.as_os_str().as_bytes())
 }
 
 impl Change {
+    /// The verb for this change in errors.
     fn action(&self) -> &'static str {
         match self {
             Change::Write { .. } => "write",
@@ -208,13 +236,15 @@ impl Client {
         self.commit_as(sender, transaction).await
     }
 
+    /// Commit a validated transaction in the session of this sender.
     pub(super) async fn commit_as(&self, sender: Sender, transaction: &Transaction) -> Result<Committed> {
         let checks = try_join_all(transaction.checks.iter().map(|(path, condition)| self.to_check(path, *condition)));
         let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
         let (checks, steps) = tokio::try_join!(checks, steps)?;
-        let (all, contents) =
-            (fs::Transaction { checks, steps, spares: Vec::new() }, transaction.contents().cloned().collect());
-        let failure = match Box::pin(self.proxy.transact(sender, all, contents)).await {
+        let resolved = fs::Transaction { checks, steps, spares: Vec::new() };
+        let contents = transaction.contents().cloned().collect();
+
+        let failure = match Box::pin(self.proxy.transact(sender, resolved, contents)).await {
             Ok(Reply::Committed { index, versions }) => {
                 return Ok(Committed { index: index.0, versions: versions.iter().map(|version| version.0).collect() });
             }
@@ -222,7 +252,7 @@ impl Client {
             Err(Failure::Refused(Refusal::Raced)) => {
                 Error::new(ErrorKind::Changed, "others changed its files during each attempt; nothing was changed")
             }
-            // A command reads no data, so it is the response that was unreadable.
+            // The reply is unexpected or unreadable (a command reads no stored data), so the outcome is unknown.
             Ok(_) | Err(Failure::Damaged(_)) => Failure::Unknown.into(),
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };

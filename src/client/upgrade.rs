@@ -1,4 +1,5 @@
-//! Which nodes keep the cluster from using a feature.
+//! Explains an `Unsupported` error. A cluster gets a new feature only when all its nodes run a release that has it, so
+//! the error should name the nodes to upgrade.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind};
@@ -15,20 +16,26 @@ impl Client {
         if error.kind() != ErrorKind::Unsupported {
             return error;
         }
-        let (nodes, deadline) = (self.proxy.nodes(), Instant::now() + ANSWER_TIME);
+        let nodes = self.proxy.nodes();
+        let deadline = Instant::now() + ANSWER_TIME;
         let Ok(roster) = nodes.roster(deadline).await else { return error.and("all nodes must run this release") };
         let addresses = nodes.addresses(&roster, deadline).await;
+
         let asked = roster.nodes.into_iter().map(async |(node, entry)| {
             let format = match addresses.get(&node) {
                 Some(address) => nodes.format_of(node, *address, deadline).await,
                 None => None,
             };
-            format.is_none_or(|format| format < FORMAT).then(|| format!("node {node} ({})", entry.member.address))
+            // A node that does not answer may be old too.
+            let may_be_old = format.is_none_or(|format| format < FORMAT);
+            may_be_old.then(|| format!("node {node} ({})", entry.member.address))
         });
         let old: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
-        error.and(&match old[..] {
-            [] => "the cluster is completing its upgrade: try again in a few seconds".into(),
-            _ => format!("all nodes must run this release: upgrade or start {}", old.join(", ")),
-        })
+
+        if old.is_empty() {
+            error.and("the cluster is completing its upgrade: try again in a few seconds")
+        } else {
+            error.and(&format!("all nodes must run this release: upgrade or start {}", old.join(", ")))
+        }
     }
 }

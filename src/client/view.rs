@@ -1,4 +1,8 @@
-//! Reading several files as of one entry of the log, from a state that a node keeps meanwhile.
+//! Reads several files as of one entry of the log.
+//!
+//! Two ordinary reads could see one file from before a transaction, and the other from after it. So the client asks a
+//! node to keep a view of its state, and reads all files from that view. Only that node has the view. If the node
+//! fails, the client begins again with a new view.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -14,16 +18,19 @@ use std::time::{Duration, Instant};
 
 /// How long one node may take for a request, before the reader begins again at another one.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// The pause before that. A node keeps only a few states at a time.
+/// The pause before the reader begins again. A node keeps only a few views at a time, so it may have refused one.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Ends a view, also if its reader is dropped.
-struct ViewGuard<'a>(&'a Client, Arc<View>);
+/// Ends a view when it is dropped, and so also if the future that reads from the view is dropped.
+struct ViewGuard<'a> {
+    client: &'a Client,
+    view: Arc<View>,
+}
 
 impl Drop for ViewGuard<'_> {
     fn drop(&mut self) {
-        let view = self.1.clone();
-        self.0.release(async move { view.end().await });
+        let view = self.view.clone();
+        self.client.release(async move { view.end().await });
     }
 }
 
@@ -32,25 +39,30 @@ impl Client {
     /// have 1 GiB.
     pub async fn read_together(&self, paths: &[impl AsRef<Path>]) -> Result<Vec<Contents>> {
         let paths: Vec<&Path> = paths.iter().map(AsRef::as_ref).collect();
-        Ok(self.read_with_metadata(&paths, false).await?.into_iter().map(|(_, contents)| contents).collect())
+        let follows_links = false;
+        let files = self.read_with_metadata(&paths, follows_links).await?;
+        Ok(files.into_iter().map(|(_, contents)| contents).collect())
     }
 
+    /// As [`Client::read_together`], with the metadata of each file.
     pub(crate) async fn read_with_metadata(
         &self,
         paths: &[&Path],
         follows_links: bool,
     ) -> Result<Vec<(Metadata, Contents)>> {
         self.at_one_moment(|client, view| async move {
-            let (mut files, mut left) = (Vec::new(), WHOLE_READ_BYTES_MAX);
+            let client = &client;
+            let view = &view;
+            let mut files = Vec::new();
+            let mut bytes_left = WHOLE_READ_BYTES_MAX;
             for path in paths {
-                let (client, view) = (&client, &view);
-                let file = TreePath::with(path, "read", |path| async move {
+                let read = |path| async move {
                     let path = if follows_links { client.real_path(&path).await? } else { path };
-                    client.read_in(view, &path, left).await
-                })
-                .await?;
-                left -= file.0.size();
-                files.push(file);
+                    client.read_in(view, &path, bytes_left).await
+                };
+                let (metadata, contents) = TreePath::with(path, "read", read).await?;
+                bytes_left -= metadata.size();
+                files.push((metadata, contents));
             }
             Ok(files)
         })
@@ -72,7 +84,7 @@ impl Client {
         Ok((Metadata(file), Contents { bytes, version: file.version.0 }))
     }
 
-    /// Run `read` with a client that sees one state. If that state is lost, begin again with a new one.
+    /// Run `read` with a new view, and a client that answers from it. If the view is lost, begin again with a new one.
     pub(super) async fn at_one_moment<T, F>(&self, read: impl Fn(Client, Arc<View>) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -81,10 +93,10 @@ impl Client {
         loop {
             let result = match Box::pin(self.proxy.view(self.deadline())).await? {
                 Some(view) => {
-                    let kept = ViewGuard(self, Arc::new(view));
-                    let mut client = self.as_of(kept.1.clone());
+                    let guard = ViewGuard { client: self, view: Arc::new(view) };
+                    let mut client = self.as_of(guard.view.clone());
                     client.timeout = self.timeout.min(REQUEST_TIME);
-                    read(client, kept.1.clone()).await
+                    read(client, guard.view.clone()).await
                 }
                 None => {
                     Err(Error::new(ErrorKind::Unavailable, "the node serves too many readers and backups; try again"))
@@ -99,7 +111,8 @@ impl Client {
     }
 }
 
-/// The error of a call to a view.
+/// The error of a call to a view. A node that no longer has the view refuses with `SessionEnded`. That becomes
+/// `Unavailable`, after which [`Client::at_one_moment`] begins again.
 pub(super) fn of_view(failure: Failure) -> Error {
     match failure {
         Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),

@@ -1,4 +1,8 @@
 //! Events: what changes at or below a path.
+//!
+//! Each node keeps the events of the latest log entries in memory. A watcher only remembers a log index. For example,
+//! it asks for the events below `/inbox` after entry 41, and gets those up to entry 45. Its next request names 45. So
+//! any node can answer, and no event is lost or repeated if a node fails.
 
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
@@ -6,23 +10,24 @@ use super::path::TreePath;
 use super::view::of_view;
 use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
 use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
-use crate::proxy::{Events, Failure, Gap};
+use crate::proxy::{Events, Failure, Gap, View};
 use bytes::Bytes;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// One change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// Its entry in the log. The events of one step, such as a transaction, have the same index.
+    /// The index of its log entry. The events of one step, such as a transaction, have the same index.
     pub index: u64,
     /// What has happened.
     pub kind: EventKind,
-    /// From the root of the tree, as it was then.
+    /// The path from the root of the tree, as it was at the time of the change.
     pub path: PathBuf,
-    /// Of the file after the change. 0 for [`EventKind::Remove`] and [`EventKind::Rescan`].
+    /// The version of the file after the change. 0 for [`EventKind::Remove`] and [`EventKind::Rescan`].
     pub version: u64,
 }
 
@@ -74,7 +79,8 @@ impl WatchOptions {
         WatchOptions { start: Start::Since(index) }
     }
 
-    /// Instead, begin with an [`EventKind::Create`] for all that exists now. These events may take 1 GiB.
+    /// Begin with an [`EventKind::Create`] for all that exists now. These events may take 1 GiB. This replaces
+    /// [`WatchOptions::since`].
     pub fn initial(self) -> WatchOptions {
         WatchOptions { start: Start::Initial }
     }
@@ -87,9 +93,11 @@ impl WatchOptions {
 pub struct Watcher {
     client: Client,
     path: TreePath,
-    /// As the nodes expect it.
+    /// The path as the nodes expect it, where the root is empty.
     top: Bytes,
+    /// The last log entry whose events have been fetched.
     through: LogIndex,
+    /// The events for what existed at the start, until they are returned.
     initial: Vec<Event>,
 }
 
@@ -122,15 +130,17 @@ impl Client {
             Start::Since(index) => (LogIndex(index), Vec::new()),
             Start::Initial => {
                 let path = &path;
-                self.at_one_moment(
-                    |client, view| async move { Ok((view.at(), client.all_below(path, view.at()).await?)) },
-                )
-                .await?
+                let list = |client: Client, view: Arc<View>| async move {
+                    let events = client.initial_events(path, view.at()).await?;
+                    Ok((view.at(), events))
+                };
+                self.at_one_moment(list).await?
             }
         };
         Ok(Watcher { client: self.clone(), path, top, through, initial })
     }
 
+    /// Ask a node for the events after an entry. Without an entry, the answer only tells where the log is now.
     async fn events(&self, top: &Bytes, after: Option<LogIndex>) -> Result<Events> {
         match Box::pin(self.proxy.nodes().events(top, after, SessionId(0), self.deadline())).await {
             Ok(Ok(events)) => Ok(events),
@@ -148,18 +158,29 @@ impl Client {
         }
     }
 
-    /// Each directory comes before its entries.
-    async fn all_below(&self, top: &TreePath, index: LogIndex) -> Result<Vec<Event>> {
-        let mut waiting: Vec<(TreePath, Attributes)> = match self.resolve(top).await {
+    /// A `Create` event with this index for each name at and below `top`. Each directory comes before its entries,
+    /// which are sorted by name.
+    async fn initial_events(&self, top: &TreePath, index: LogIndex) -> Result<Vec<Event>> {
+        let mut stack: Vec<(TreePath, Attributes)> = match self.resolve(top).await {
             Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => Vec::new(),
             found => vec![(top.clone(), found.map_err(of_view)?)],
         };
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        while let Some((path, found)) = waiting.pop() {
-            let (mut pages, first) = (Pages::of(found.ino), waiting.len());
-            while found.kind == FileKind::Directory
-                && let Some(page) = self.next_page(&mut pages).await.map_err(of_view)?
-            {
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        while let Some((path, found)) = stack.pop() {
+            events.push(Event {
+                index: index.0,
+                kind: EventKind::Create,
+                path: path.as_ref().into(),
+                version: found.version.0,
+            });
+            if found.kind != FileKind::Directory {
+                continue;
+            }
+
+            let first_entry = stack.len();
+            let mut pages = Pages::of(found.ino);
+            while let Some(page) = self.next_page(&mut pages).await.map_err(of_view)? {
                 for entry in page {
                     let below = path.join(entry.name.as_bytes());
                     bytes += below.as_bytes().len() + INITIAL_EVENT_BYTES;
@@ -167,24 +188,19 @@ impl Client {
                         let why = "its listing takes more than 1 GiB; watch the directories in it one by one";
                         return Err(Error::new(ErrorKind::InvalidInput, why));
                     }
-                    waiting.push((below, entry.attributes));
+                    stack.push((below, entry.attributes));
                 }
             }
-            waiting[first..].sort_by(|(one, _), (other, _)| other.as_bytes().cmp(one.as_bytes()));
-            events.push(Event {
-                index: index.0,
-                kind: EventKind::Create,
-                path: path.as_ref().into(),
-                version: found.version.0,
-            });
+            // Sort in reverse, because the stack returns its last item first.
+            stack[first_entry..].sort_by(|(one, _), (other, _)| other.as_bytes().cmp(one.as_bytes()));
         }
         Ok(events)
     }
 }
 
 impl Watcher {
-    /// Wait for the next events. They are those of whole entries, and at least one. A read that begins afterwards sees
-    /// at least these changes.
+    /// Wait for the next events. The result has at least one event, and never only a part of the events of a log entry.
+    /// A read that begins afterwards sees at least these changes.
     ///
     /// Nothing is lost if the future is dropped, or after [`ErrorKind::Unavailable`]: call it again.
     pub async fn next(&mut self) -> Result<Vec<Event>> {
@@ -204,15 +220,16 @@ impl Watcher {
         std::mem::take(&mut self.initial)
     }
 
-    /// One request. Without events, it returns after a second or two.
+    /// Send one request. If nothing changes, it returns without events after a second or two.
     async fn poll(&mut self) -> Result<Vec<Event>> {
         let found = self.client.events(&self.top, Some(self.through)).await;
         let Events { events, through } = found.map_err(|error| error.during("watch", &self.path))?;
         self.through = through;
-        Ok(events.into_iter().map(|event| self.shown(event)).collect())
+        Ok(events.into_iter().map(|event| self.convert(event)).collect())
     }
 
-    fn shown(&self, event: fs::Event) -> Event {
+    /// Convert an event of a node, whose paths begin at the watched path.
+    fn convert(&self, event: fs::Event) -> Event {
         let whole = |rest: &[u8]| match [&self.top, rest].concat() {
             path if path.is_empty() => PathBuf::from("/"),
             path => OsString::from_vec(path).into(),

@@ -1,10 +1,11 @@
-//! Replacing the whole content of a file.
+//! Replaces the whole content of a file, so that no reader sees a part of the new content.
 //!
-//! Up to [`PUT_BYTES_MAX`] this is one command. A larger file is written to a hidden file in the same directory, whose
-//! content the target then gets in one step. The hidden file expires, so that an interrupted upload is cleaned up.
+//! Up to [`PUT_BYTES_MAX`], this is one command, `Put`. A larger content is first written to a hidden file in the same
+//! directory, `.keelfs-write-…`. One command, `PutFile`, then gives its content to the target. The hidden file expires,
+//! so that an interrupted upload is cleaned up.
 //!
-//! Nodes of earlier releases lack that step. With them, the hidden file gets the attributes of the target, and is
-//! renamed. Then other hard links, locks, and programs that have the target open, keep the old file.
+//! Nodes of earlier releases lack `PutFile`. With them, the hidden file gets the attributes of the target, and is
+//! renamed over it. Then other hard links, locks, and programs that have the target open, keep the old file.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -27,8 +28,8 @@ const UNFINISHED_NS: u64 = 86_400_000_000_000;
 pub(super) const MODE: u32 = 0o644;
 /// The owner's bits of a mode.
 const OWNERS_BITS: u32 = 0o700;
-/// Larger files share their data with a copy. Smaller ones are copied, in bytes: that takes one command, and sharing
-/// five.
+/// A file of up to so many bytes is copied, which takes one command. A larger one shares its data with the copy, which
+/// takes five.
 const COPIED_BYTES_MAX: u32 = 64 << 10;
 /// Setuid and setgid.
 const PRIVILEGES: u32 = 0o6000;
@@ -68,17 +69,23 @@ struct WriteTarget {
     location: Location,
     expected: Expected,
     expiry: ExpiryChange,
-    /// If it is created.
+    /// The mode, if the file is created.
     mode: u32,
+}
+
+/// The file in which a large content is assembled.
+struct HiddenFile {
+    location: Location,
+    ino: Ino,
 }
 
 type Stream<'a> = &'a mut (dyn AsyncRead + Unpin + Send);
 
 /// Where the new content comes from.
 enum NewContent<'a> {
-    /// These bytes, which are all if they fit into one command.
+    /// From a stream, of which the `first` bytes were read. If they fit into one command, the stream has ended.
     Read { first: Bytes, rest: Stream<'a> },
-    /// Another file in the tree.
+    /// From another file in the tree, whose data is shared.
     Shared(Ino),
 }
 
@@ -138,7 +145,8 @@ impl Client {
 
     async fn write_stream(&self, path: &Path, rest: Stream<'_>, options: WriteOptions) -> Result<Metadata> {
         let write = |path| async move {
-            let first = next(rest, PUT_BYTES_MAX + 1).await?;
+            // One byte more shows whether the content fits into one command.
+            let first = read_at_most(rest, PUT_BYTES_MAX + 1).await?;
             self.put(&path, NewContent::Read { first, rest }, options).await
         };
         TreePath::with(path, options.action(), write).await
@@ -167,15 +175,20 @@ impl Client {
                 }
             };
             let copied = TreePath::with(to, options.action(), put).await;
-            // The source may have been replaced since it was found.
+
+            // `NotFound` may mean that the source was replaced since it was found. Then try again with the new source.
             let is_missing = copied.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-            if !is_missing || Instant::now() >= deadline || self.ask(ask::attributes(ino)).await.is_ok() {
+            if !is_missing || Instant::now() >= deadline {
+                return copied;
+            }
+            let source_exists = self.ask(ask::attributes(ino)).await.is_ok();
+            if source_exists {
                 return copied;
             }
         }
     }
 
-    /// A file, with its content if that is so small that a copy costs less than sharing.
+    /// The inode of the file to copy, and its content if that is so small that a copy costs less than sharing.
     async fn find_source(&self, path: &TreePath) -> Result<(Ino, Option<Bytes>)> {
         let file = self.resolve(path).await?;
         check_is_file(&file)?;
@@ -192,25 +205,30 @@ impl Client {
         Ok((file.ino, None))
     }
 
+    /// Write a file in whichever way its content needs, and make the errors of these ways the same.
     async fn put(&self, path: &TreePath, source: NewContent<'_>, options: WriteOptions) -> Result<Metadata> {
-        let (expiry, mode) = (expiry(options.ttl)?, options.mode.unwrap_or(MODE));
+        let expiry = expiry(options.ttl)?;
+        let mode = options.mode.unwrap_or(MODE);
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
         let to = WriteTarget { location: self.locate(path).await?, expected, expiry, mode };
         let written = match source {
             NewContent::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
                 self.put_at_once(to, first).await.map_err(Error::from)
             }
-            source => Box::pin(replace_by(self, &to, source)).await,
+            source => Box::pin(put_through_hidden_file(self, &to, source)).await,
         };
+
         match written {
-            // The refusal of version 0 does not name the current one.
+            // If version 0 was expected, the refusal says only that the file exists. Look up its version.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && options.version == Some(0) => {
                 let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
                 Err(Failure::from(Refusal::VersionMismatch { current }).into())
             }
-            // The refusal does not name the kind.
+            // The refusal does not say which kind of file is in the way. The check gives an error that does.
             Err(error) if error.kind() == ErrorKind::WrongKind => {
-                self.find(path).await?.as_ref().map_or(Ok(()), check_is_file)?;
+                if let Some(found) = self.find(path).await? {
+                    check_is_file(&found)?;
+                }
                 Err(error)
             }
             Ok(file) if options.ttl == Some(Duration::ZERO) => Ok(Metadata(self.end_inherited_expiry(file).await?)),
@@ -218,7 +236,7 @@ impl Client {
         }
     }
 
-    /// A write cannot refuse the expiry that a directory gives.
+    /// Remove the expiry that a file has inherited from its directory. The write itself has no way to decline it.
     async fn end_inherited_expiry(&self, file: Attributes) -> Result<Attributes, Failure> {
         let end = async {
             match self.seconds_left(file.ino).await? {
@@ -230,76 +248,115 @@ impl Client {
         unless_deleted(end.await).map(|()| file)
     }
 
+    /// Write a content that fits into one command.
     async fn put_at_once(&self, to: WriteTarget, content: Bytes) -> Result<Attributes, Failure> {
         let WriteTarget { location, expected, expiry, mode } = to;
-        let mut _place = None;
-        if let Expected::Version(version @ LogIndex(1..)) = expected
-            && _place.insert(self.queues.take(&location).await).has_followed
-            && let Ok(file) = self.ask(ask::lookup(location.parent, location.name.clone())).await
-            && file.kind == FileKind::File
-            && file.version != version
-        {
-            return Err(Refusal::VersionMismatch { current: file.version }.into());
+
+        // A conditional write to an existing file waits for this client's earlier ones, and keeps its turn to the end.
+        let mut _turn = None;
+        if let Expected::Version(version @ LogIndex(1..)) = expected {
+            let turn = self.queues.wait_for_turn(&location).await;
+            if turn.has_followed {
+                self.refuse_outdated(&location, version).await?;
+            }
+            _turn = Some(turn);
         }
-        let (Location { parent, name }, length, deadline) = (location, content.len() as u32, self.deadline());
+
+        let Location { parent, name } = location;
+        let length = content.len() as u32;
+        let deadline = self.deadline();
         loop {
             let put = Command::Put { parent, name: name.clone(), expected, expiry, mode, length };
             match self.execute(put, content.clone()).await {
                 Err(Failure::Refused(Refusal::NameTaken)) if expected == Expected::Version(LogIndex(0)) => {}
                 written => return written,
             }
+
+            // The file was expected to be missing, but exists. Find its version for the error.
             match self.ask(ask::lookup(parent, name.clone())).await {
-                // It was removed meanwhile, so there is no other version to report.
+                // It was removed meanwhile, so there is no version to report. Try the write again.
                 Err(Failure::Refused(Refusal::NoSuchName)) if Instant::now() < deadline => {}
                 found => return Err(Refusal::VersionMismatch { current: found?.version }.into()),
             }
         }
     }
+
+    /// Fail if a query shows that the file has another version. In all other cases, the command will decide.
+    async fn refuse_outdated(&self, location: &Location, expected: LogIndex) -> Result<(), Failure> {
+        match self.ask(ask::lookup(location.parent, location.name.clone())).await {
+            Ok(file) if file.kind == FileKind::File && file.version != expected => {
+                Err(Refusal::VersionMismatch { current: file.version }.into())
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl WriteOptions {
+    /// The verb for this write in errors.
     fn action(&self) -> &'static str {
         if self.version.is_some() { "cas" } else { "write" }
     }
 }
 
 /// The next `limit` bytes; fewer only at the end of the stream.
-async fn next(stream: Stream<'_>, limit: usize) -> Result<Bytes> {
+async fn read_at_most(stream: Stream<'_>, limit: usize) -> Result<Bytes> {
     let mut piece = Vec::new();
     stream.take(limit as u64).read_to_end(&mut piece).await?;
     Ok(piece.into())
 }
 
-/// Write a hidden file, and put it in place of the destination.
-async fn replace_by(client: &Client, to: &WriteTarget, source: NewContent<'_>) -> Result<Attributes> {
-    let (parent, hidden) = (to.location.parent, hidden_name()?);
-    // Check before the upload whether the destination can be replaced.
-    let replaced = replaced(client, to).await?;
-    // Until the hidden file has the permissions of the replaced file, only its owner may read it.
-    let mode = replaced.as_ref().map_or(to.mode, |file| file.mode & OWNERS_BITS);
-    let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::After { ns: UNFINISHED_NS });
-    let make = Command::Put { parent, name: hidden.clone(), expected, expiry, mode, length: 0 };
-    let Attributes { ino, .. } = client.execute(make, Bytes::new()).await?;
-    let result = async {
-        match source {
-            NewContent::Read { first, rest } => upload(client, ino, first, rest).await?,
-            NewContent::Shared(from) => share(client, ino, from).await?,
-        }
-        let (source, name) = ((hidden.clone(), ino), to.location.name.clone());
-        let put = Command::PutFile { parent, source, name, expected: to.expected, expiry: to.expiry, mode: to.mode };
-        match client.execute(put, Bytes::new()).await {
-            Err(Failure::Refused(Refusal::Unsupported)) => {
-                Ok(replace(client, to, replaced, (Location { parent, name: hidden.clone() }, ino)).await?)
-            }
-            put => Ok(put?),
-        }
+/// Write a hidden file, and give its content to the target.
+async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewContent<'_>) -> Result<Attributes> {
+    let parent = to.location.parent;
+    let name = hidden_name()?;
+    // Check before the upload whether the target can be replaced.
+    let old = current_file(client, to).await?;
+
+    let make = Command::Put {
+        parent,
+        name: name.clone(),
+        expected: Expected::Version(LogIndex(0)),
+        expiry: ExpiryChange::After { ns: UNFINISHED_NS },
+        // Until the hidden file has the permissions of the replaced file, only its owner may read it.
+        mode: old.as_ref().map_or(to.mode, |file| file.mode & OWNERS_BITS),
+        length: 0,
     };
-    let result = result.await;
+    let Attributes { ino, .. } = client.execute(make, Bytes::new()).await?;
+    let hidden = HiddenFile { location: Location { parent, name }, ino };
+
+    let result = fill_and_put(client, &hidden, source, to, old).await;
     if result.is_err() {
         // Report the first failure. If the hidden file cannot be removed now, it usually expires.
-        let _ = client.run(Command::Unlink { parent, name: hidden, expected: Some(ino) }).await;
+        let _ = client.run(Command::Unlink { parent, name: hidden.location.name, expected: Some(ino) }).await;
     }
     result
+}
+
+/// `old` is the file that had the target's name at the start.
+async fn fill_and_put(
+    client: &Client,
+    hidden: &HiddenFile,
+    source: NewContent<'_>,
+    to: &WriteTarget,
+    old: Option<Attributes>,
+) -> Result<Attributes> {
+    match source {
+        NewContent::Read { first, rest } => upload(client, hidden.ino, first, rest).await?,
+        NewContent::Shared(from) => share(client, hidden.ino, from).await?,
+    }
+    let put = Command::PutFile {
+        parent: to.location.parent,
+        source: (hidden.location.name.clone(), hidden.ino),
+        name: to.location.name.clone(),
+        expected: to.expected,
+        expiry: to.expiry,
+        mode: to.mode,
+    };
+    match client.execute(put, Bytes::new()).await {
+        Err(Failure::Refused(Refusal::Unsupported)) => Ok(replace_by_rename(client, hidden, to, old).await?),
+        written => Ok(written?),
+    }
 }
 
 /// A unique hidden name that no user would choose.
@@ -308,19 +365,21 @@ pub fn hidden_name() -> Result<Name> {
     Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))
 }
 
-/// Share the data of a single version of another file. One step copies all of a file, unless it has thousands of
-/// extents.
+/// Give the file `to` the data of a single version of the file `from`.
 async fn share(client: &Client, to: Ino, from: Ino) -> Result {
     let copy = |offset| {
         let command = Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length: FILE_BYTES_MAX };
         client.execute::<Copied>(command, Bytes::new())
     };
     for _ in 0..ATTEMPTS {
+        // One command shares all of a file, unless the file has thousands of extents.
         let before = client.ask(ask::attributes(from)).await?;
         let Copied(mut end) = copy(0).await?;
         if end >= before.size {
             return Ok(());
         }
+
+        // Between further commands, the source may change. Then empty the copy, and begin again.
         while end < before.size {
             match copy(end).await? {
                 Copied(0) => break,
@@ -336,70 +395,79 @@ async fn share(client: &Client, to: Ino, from: Ino) -> Result {
     Err(Error::new(ErrorKind::Changed, "its source changed during each attempt to copy it; try again"))
 }
 
+/// Write `first`, and then the rest of the stream, into an empty file.
 async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Result {
-    let (mut offset, mut piece) = (0, first);
-    while !piece.is_empty() {
-        let now = piece.split_to(piece.len().min(BODY_BYTES_MAX));
-        let length = now.len() as u32;
-        client.submit(Command::Write { ino, offset, length }, now).await?;
+    let mut offset = 0;
+    let mut unsent = first;
+    while !unsent.is_empty() {
+        let body = unsent.split_to(unsent.len().min(BODY_BYTES_MAX));
+        let length = body.len() as u32;
+        client.submit(Command::Write { ino, offset, length }, body).await?;
         offset += u64::from(length);
-        if piece.is_empty() {
-            piece = next(rest, BODY_BYTES_MAX).await?;
+        if unsent.is_empty() {
+            unsent = read_at_most(rest, BODY_BYTES_MAX).await?;
         }
     }
     Ok(())
 }
 
-/// Replace the file that has the destination's name now with the hidden file. `before`: the file that had the name at
-/// the start.
-async fn replace(
+/// For nodes without `PutFile`: give the hidden file the attributes of the target, and rename it over the target.
+/// `before` is the file that had the target's name at the start.
+async fn replace_by_rename(
     client: &Client,
+    hidden: &HiddenFile,
     to: &WriteTarget,
     before: Option<Attributes>,
-    (hidden, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
+    // This makes the rename conditional.
     if let Expected::Version(version) = to.expected {
-        client.run(Command::SetReplaceIf { ino, version: Some(version) }).await?;
+        client.run(Command::SetReplaceIf { ino: hidden.ino, version: Some(version) }).await?;
     }
     let deadline = client.deadline();
     loop {
-        let now = replaced(client, to).await?;
-        let copied = copy_attributes(client, ino, before.as_ref(), now.as_ref()).await;
+        let now = current_file(client, to).await?;
+        let copied = copy_attributes(client, hidden.ino, before.as_ref(), now.as_ref()).await;
         let result = match copied {
-            Ok(()) => rename(client, to, now, (hidden.clone(), ino)).await,
+            Ok(()) => rename(client, hidden, to, now).await,
             Err(failure) => Err(failure),
         };
         match result {
-            // Another client has replaced or removed the file in the meantime.
+            // Another client has replaced or removed a file in the meantime. Try again, unless it was the hidden file.
             Err(Failure::Refused(Refusal::Raced | Refusal::NoSuchInode)) if Instant::now() < deadline => {
-                // Unless it has removed the hidden file.
-                client.ask(ask::lookup(hidden.parent, hidden.name.clone())).await?;
+                client.ask(ask::lookup(hidden.location.parent, hidden.location.name.clone())).await?;
             }
             renamed => return renamed,
         }
     }
 }
 
+/// Give the hidden file its final expiry, and rename it, provided that the target's name still refers to `seen`.
 async fn rename(
     client: &Client,
+    hidden: &HiddenFile,
     to: &WriteTarget,
     seen: Option<Attributes>,
-    (from, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
-    // As with `Put`, a new file keeps the default of its directory.
+    // As with `Put`, a new file keeps the default expiry of its directory.
     let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
     let name = Bytes::from_static(b"user.keelfs.default-ttl");
-    let default = if inherits { client.xattr(from.parent, name).await? } else { None };
+    let default = if inherits { client.xattr(hidden.location.parent, name).await? } else { None };
     let expiry = default.map_or(Ok(to.expiry), |ttl| syntax::parse_ttl(&ttl))?;
-    client.run(Command::SetExpiry { ino, expiry }).await?;
-    let (to, replaced) = (to.location.clone(), Some(seen.map(|file| file.ino)));
-    let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: Some(ino), replaced };
+    client.run(Command::SetExpiry { ino: hidden.ino, expiry }).await?;
+
+    let rename = Command::Rename {
+        from: hidden.location.clone(),
+        to: to.location.clone(),
+        mode: RenameMode::Replace,
+        moved: Some(hidden.ino),
+        replaced: Some(seen.map(|file| file.ino)),
+    };
     client.execute(rename, Bytes::new()).await
 }
 
-/// The file that has the destination's name. Other kinds are refused, as by [`Command::Put`].
-async fn replaced(client: &Client, to: &WriteTarget) -> Result<Option<Attributes>, Failure> {
-    // Not by its path: the directory may have been renamed.
+/// The regular file that has the target's name, if any. Other kinds are refused, as by [`Command::Put`].
+async fn current_file(client: &Client, to: &WriteTarget) -> Result<Option<Attributes>, Failure> {
+    // The lookup does not use the path, because the directory may have been renamed.
     match client.ask(ask::lookup(to.location.parent, to.location.name.clone())).await {
         Ok(file) if file.kind == FileKind::Directory => Err(Refusal::IsDirectory.into()),
         Ok(file) if file.kind != FileKind::File => Err(Refusal::WrongKind.into()),
@@ -418,9 +486,16 @@ async fn copy_attributes(
 ) -> Result<(), Failure> {
     let Some(file) = now.or(before) else { return Ok(()) };
     let set = |changes| client.run(Command::SetAttributes { ino, changes });
-    let (uid, gid, mode) = (Some(file.uid), Some(file.gid), mode_after_write(file.mode));
+    let mode = mode_after_write(file.mode);
+
     // Only the owner gets access until the access list is set: without the list, the group bits would grant more.
-    set(AttributeChanges { uid, gid, mode: Some(mode & OWNERS_BITS), ..AttributeChanges::default() }).await?;
+    let for_owner = AttributeChanges {
+        uid: Some(file.uid),
+        gid: Some(file.gid),
+        mode: Some(mode & OWNERS_BITS),
+        ..AttributeChanges::default()
+    };
+    set(for_owner).await?;
     if let Some(file) = now {
         let acl = client.xattr(file.ino, AclKind::Access.name().into()).await?;
         client.run(Command::SetAcl { ino, kind: AclKind::Access, acl, keep_setgid: true }).await?;
@@ -447,8 +522,8 @@ async fn copy_xattrs(client: &Client, ino: Ino, from: Ino) -> Result<(), Failure
     Ok(())
 }
 
-/// All attributes except the access list, which has a command of its own, and the file capabilities, which a write
-/// clears.
+/// The names of a file's *plain* attributes: all except the access list, which has a command of its own, and the file
+/// capabilities, which a write clears.
 async fn plain_xattrs(client: &Client, ino: Ino) -> Result<Vec<Bytes>, Failure> {
     let list = client.ask(ask::list_xattrs(ino)).await?;
     let is_plain = |name: &Bytes| !name.is_empty() && *name != AclKind::Access.name() && *name != CAPABILITIES;
