@@ -1,8 +1,11 @@
-//! The memory budget for large contents: requests that are arriving, and pieces of responses that are being sent. If it
-//! is used up, further ones wait.
+//! Limits the memory that all cs733 clients together use for large contents.
 //!
-//! Small contents need no permit. So clients that transfer large contents slowly never delay small requests. While
-//! others wait, a client that holds a permit must keep transferring.
+//! A request that is arriving, or a piece of a response that is being sent, can take 1 MiB, and there may be thousands
+//! of clients. So a connection first takes a permit for these bytes from the budget, and waits if the budget is used
+//! up.
+//!
+//! Small contents need no permit. So clients that transfer large contents slowly never delay small requests. While the
+//! budget is used up, a client that holds a permit must keep transferring, or it is disconnected.
 
 use super::clients::IDLE_CROWDED;
 use crate::limits::{BODY_BYTES_MAX, CS733_LARGE_BYTES_MAX, CS733_SMALL_BYTES};
@@ -16,7 +19,7 @@ pub struct Budget {
     bytes: Arc<Semaphore>,
 }
 
-/// Held while the content is in memory. `None`: it is small and needs none.
+/// Held while a content is in memory. `None`: the content is small, and needs no permit.
 pub type Permit = Option<OwnedSemaphorePermit>;
 
 impl Default for Budget {

@@ -1,8 +1,8 @@
 //! The connected clients: how many there are, and which one is disconnected if there are too many.
 //!
-//! Decision: a new client takes the place of the one that has been idle longest, if that was for some time. Otherwise a
-//! few programs that connect and send nothing would keep out all others until the idle limit ends their connections.
-//! Cost: on a crowded node a client must be ready to reconnect.
+//! Decision: if all places are taken, a new client replaces the one that has been idle longest, provided that was for
+//! more than [`IDLE_CROWDED`]. Otherwise a few programs that connect and send nothing would keep out all others until
+//! the idle limit ends their connections. Cost: on a crowded node a client must be ready to reconnect.
 
 use crate::limits::CS733_IDLE_CROWDED_SECONDS;
 use parking_lot::Mutex;
@@ -33,21 +33,24 @@ impl IdleTimer {
         *self.since.lock() = None;
     }
 
-    /// The start of an idle time longer than [`IDLE_CROWDED`].
+    /// Since when the connection has been idle, if that is for longer than [`IDLE_CROWDED`].
     fn long_idle_since(&self, now: Instant) -> Option<Instant> {
         self.since.lock().filter(|since| now.duration_since(*since) > IDLE_CROWDED)
     }
 }
 
+/// What the listener shares with the task of one connection.
 struct Slot {
     idle: IdleTimer,
+    /// Ends the connection.
     stop: CancellationToken,
 }
 
 pub struct Clients {
     max: usize,
+    /// A task for each connection.
     tasks: JoinSet<()>,
-    /// The clients of `tasks`.
+    /// The slot of each task.
     connected: HashMap<Id, Slot>,
 }
 
@@ -74,12 +77,11 @@ impl Clients {
         if self.tasks.len() < self.max {
             return true;
         }
+
         let Some(slot) = self.longest_idle(Instant::now()) else { return false };
         slot.stop.cancel();
-        match timeout(END_TIME, self.tasks.join_next_with_id()).await {
-            Ok(Some(ended)) => self.remove(ended),
-            _ => return false,
-        }
+        let Ok(Some(ended)) = timeout(END_TIME, self.tasks.join_next_with_id()).await else { return false };
+        self.remove(ended);
         true
     }
 

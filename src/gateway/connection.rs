@@ -16,7 +16,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+/// How long a client may be silent between two requests.
 const IDLE: Duration = Duration::from_secs(CS733_IDLE_SECONDS_MAX);
+/// How long a request may take to arrive, or a part of a response to be sent.
 const TRANSFER: Duration = Duration::from_secs(CS733_TRANSFER_SECONDS_MAX);
 /// How long the client's remaining bytes are read and dropped after the last response.
 const LINGER: Duration = Duration::from_secs(2);
@@ -34,8 +36,15 @@ pub struct Common {
 /// cancelled.
 pub async fn serve(common: Common, socket: TcpStream, idle: IdleTimer, stop: CancellationToken) {
     let _ = socket.set_nodelay(true);
-    let (parser, permit, out) = (Parser::default(), None, Vec::new());
-    let mut connection = Connection { common, socket, parser, permit, out, idle };
+    let mut connection = Connection {
+        common,
+        socket,
+        parser: Parser::default(),
+        permit: None,
+        request_begun: None,
+        out: Vec::new(),
+        idle,
+    };
     if let Err(error) = connection.run(&stop).await {
         tracing::debug!(%error, "cs733 connection ended");
     }
@@ -45,8 +54,10 @@ struct Connection {
     common: Common,
     socket: TcpStream,
     parser: Parser,
-    /// For the request that is arriving.
+    /// The permit for the content of the request that is arriving.
     permit: Permit,
+    /// When the time limit of that request began.
+    request_begun: Option<Instant>,
     /// Responses that have not been sent yet.
     out: Vec<u8>,
     idle: IdleTimer,
@@ -54,10 +65,10 @@ struct Connection {
 
 impl Connection {
     async fn run(&mut self, stop: &CancellationToken) -> io::Result<()> {
-        let mut begun = None;
         loop {
             while let Some(event) = self.parser.next_event() {
-                begun = None;
+                self.request_begun = None;
+                // The content stays in memory until the request has been executed.
                 let _permit = self.permit.take();
                 match event {
                     // Boxed, so that an idle connection does not hold the memory of this future.
@@ -72,25 +83,27 @@ impl Connection {
                     return Box::pin(self.close()).await;
                 }
             }
+
             self.send().await?;
-            let Some(read) = stop.run_until_cancelled(self.receive(&mut begun)).await else { return Ok(()) };
-            if read? == 0 {
+            let Some(received) = stop.run_until_cancelled(self.receive()).await else { return Ok(()) };
+            if received? == 0 {
                 return Ok(());
             }
         }
     }
 
-    /// Wait for bytes of the client, and before large contents for a permit. Returns 0 if the client has finished
-    /// sending.
-    async fn receive(&mut self, begun: &mut Option<Instant>) -> io::Result<usize> {
+    /// Wait for bytes of the client, and before large contents for a permit. Returns the number of bytes, which is 0 if
+    /// the client has finished sending.
+    async fn receive(&mut self) -> io::Result<usize> {
         if self.permit.is_none() {
             self.permit = self.common.budget.take(self.parser.awaited()).await;
             if self.permit.is_some() {
                 // The time limit of the request does not include the wait for the permit.
-                *begun = None;
+                self.request_begun = None;
             }
         }
-        let deadline = self.read_deadline(begun);
+
+        let deadline = self.read_deadline();
         loop {
             self.idle.start();
             tokio::select! {
@@ -107,9 +120,9 @@ impl Connection {
 
     /// A client may be idle between requests. A request that has begun must be complete in time, even if bytes keep
     /// arriving.
-    fn read_deadline(&self, begun: &mut Option<Instant>) -> Instant {
+    fn read_deadline(&mut self) -> Instant {
         if self.parser.is_within_request() {
-            *begun.get_or_insert_with(Instant::now) + TRANSFER
+            *self.request_begun.get_or_insert_with(Instant::now) + TRANSFER
         } else {
             Instant::now() + IDLE
         }
@@ -137,9 +150,9 @@ impl Connection {
         self.send_if_full().await
     }
 
-    /// Send the version that the first line names. Each piece after the first is checked to be of this version. If the
-    /// file has changed, the connection is closed: the client gets fewer bytes than announced, but never bytes of
-    /// another version.
+    /// Send the response to a `read`. Each piece after the first is checked to be of the version that the first line
+    /// names. If the file has changed, the connection is closed: the client gets fewer bytes than announced, but never
+    /// bytes of another version.
     async fn send_contents(&mut self, mut contents: Download) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
         while let Some(piece) = contents.reader.chunk().await? {

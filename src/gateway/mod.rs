@@ -1,6 +1,9 @@
 //! The cs733 text protocol on the same tree: `read`, `write`, `cas` and `delete` over TCP, for `nc` and for programs
 //! written for the file server that keelfs descends from.
 //!
+//! For example, a client sends the two lines `write greeting 5` and `hello`, and gets `OK 42`, where 42 is the new
+//! version of the file. The gateway runs in a node, and turns each request into calls of the [library](crate::client).
+//!
 //! | file | what it holds |
 //! |---|---|
 //! | `mod` | listening and shutdown |
@@ -72,7 +75,9 @@ pub fn fuzz_requests<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> usize {
 
 /// Serve clients until `stop`; returns when the last connection has ended.
 pub async fn serve(proxy: Proxy, listener: TcpListener, stop: CancellationToken) {
-    serve_at_most(within_open_files(CS733_CONNECTIONS_MAX, 2), proxy, listener, stop).await;
+    // The clients may take half of the files that this process may open.
+    let connections = within_open_files(CS733_CONNECTIONS_MAX, 2);
+    serve_at_most(connections, proxy, listener, stop).await;
 }
 
 async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, stop: CancellationToken) {
@@ -80,22 +85,26 @@ async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, 
         client: Client::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
         budget: Default::default(),
     };
-    let (mut clients, warnings) = (Clients::at_most(connections), Repeated::default());
+    let mut clients = Clients::at_most(connections);
+    let warnings = Repeated::default();
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-        match accepted {
-            Ok((socket, address)) if clients.admit_one().await => {
-                tracing::debug!(%address, "cs733 client connected");
-                let common = common.clone();
-                clients.add(&stop, |idle, stop| connection::serve(common, socket, idle, stop));
-            }
-            Ok((socket, _)) => {
-                warnings.warn("full", format_args!("refused a cs733 client: {connections} are connected already"));
-                refuse(socket).await;
-            }
+        let (socket, address) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 warnings.warn("accept", format_args!("cannot accept a cs733 client: {error}"));
                 tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
             }
+        };
+
+        let is_admitted = clients.admit_one().await;
+        if is_admitted {
+            tracing::debug!(%address, "cs733 client connected");
+            let common = common.clone();
+            clients.add(&stop, |idle, stop| connection::serve(common, socket, idle, stop));
+        } else {
+            warnings.warn("full", format_args!("refused a cs733 client: {connections} are connected already"));
+            refuse(socket).await;
         }
     }
     drop(listener);

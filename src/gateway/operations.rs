@@ -12,25 +12,25 @@ use crate::limits::BODY_BYTES_MAX;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
-/// One version of a file.
+/// One version of a file, which is being sent in response to a `read`.
 #[derive(Debug)]
 pub struct Download {
     /// Each of its chunks has at most [`BODY_BYTES_MAX`] bytes.
     pub reader: Reader,
     seconds_left: u64,
-    /// For the chunk in memory.
+    /// The permit for the chunk that is in memory.
     _permit: Permit,
 }
 
 impl Download {
     pub fn first_line(&self) -> Response {
-        let (version, bytes) = (LogIndex(self.reader.version()), self.reader.size());
-        Response::Contents { version, bytes, seconds_left: self.seconds_left }
+        let version = LogIndex(self.reader.version());
+        Response::Contents { version, bytes: self.reader.size(), seconds_left: self.seconds_left }
     }
 }
 
-/// Create the file or replace its content. Also sets its expiry, or removes it if none is given. With a version, only
-/// if the file has it. 0: only if there is no file of this name.
+/// Create the file or replace its content, and set its expiry, or remove the expiry if none is given. With a `version`,
+/// the file must have that version; with version 0, it must not exist.
 pub async fn write(
     client: &Client,
     name: Name,
@@ -38,9 +38,14 @@ pub async fn write(
     expiry_ns: Option<u64>,
     content: Bytes,
 ) -> Response {
-    let (options, ttl) = (WriteOptions::new(), expiry_ns.filter(|ns| *ns > 0).map(Duration::from_nanos));
-    let options = ttl.map_or(options, |ttl| options.ttl(ttl));
-    let options = version.map_or(options, |version| options.if_version(version.0));
+    let mut options = WriteOptions::new();
+    if let Some(ns @ 1..) = expiry_ns {
+        options = options.ttl(Duration::from_nanos(ns));
+    }
+    if let Some(LogIndex(version)) = version {
+        options = options.if_version(version);
+    }
+
     match client.write_small(&path(&name), content, options).await.map_err(Response::from) {
         Ok(file) => Response::Written { version: LogIndex(file.version()) },
         // The name belongs to a directory or a device, so "file not found" would be misleading.
@@ -55,7 +60,8 @@ pub async fn delete(client: &Client, name: Name) -> Response {
 
 /// Find a file and read its first chunk.
 pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Download> {
-    let (path, deadline) = (path(name), client.deadline());
+    let path = path(name);
+    let deadline = client.deadline();
     while Instant::now() < deadline {
         let file = client.resolve(&path).await?;
         if file.kind != FileKind::File {
@@ -75,7 +81,8 @@ async fn contents_of(client: &Client, budget: &Budget, path: &TreePath, file: &A
     let seconds_left = client.seconds_left(file.ino).await?.unwrap_or(0);
     let length = file.size.min(BODY_BYTES_MAX as u64) as usize;
     let permit = budget.take(length).await;
-    Ok(Download { reader: client.open_inode(path, file.ino, length as u32).await?, seconds_left, _permit: permit })
+    let reader = client.open_inode(path, file.ino, length as u32).await?;
+    Ok(Download { reader, seconds_left, _permit: permit })
 }
 
 fn path(name: &Name) -> TreePath {

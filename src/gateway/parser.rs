@@ -1,4 +1,11 @@
-//! Bytes in pieces of any size → requests of the cs733 protocol.
+//! Parses the requests of the cs733 protocol from bytes that arrive in pieces of any size.
+//!
+//! ```text
+//! read NAME
+//! delete NAME
+//! write NAME COUNT [EXPIRY]           COUNT bytes of content and a line end follow
+//! cas NAME VERSION COUNT [EXPIRY]     likewise; EXPIRY is in seconds
+//! ```
 //!
 //! Pure: no IO, no clock. [`Parser::push`] takes the bytes that have arrived, [`Parser::next_event`] returns complete
 //! requests. The same stream gives the same events however it is split into pieces.
@@ -18,6 +25,7 @@ use crate::limits::{CS733_LINE_BYTES_MAX, PUT_BYTES_MAX};
 use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+const CRLF_BYTES: usize = 2;
 const SUBCOMMANDS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
 /// Bytes read at a time when the length of the request is not known yet.
 const PIECE_BYTES: usize = 4 << 10;
@@ -31,6 +39,7 @@ pub enum Request {
     Delete { name: Name },
 }
 
+/// What the parser has found in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parsed {
     Request(Request),
@@ -54,6 +63,7 @@ pub struct Parser {
 enum Expecting {
     #[default]
     Line,
+    /// The content of a request whose first line was parsed. `head` is `None` if that line is malformed.
     Content {
         head: Option<Head>,
         length: usize,
@@ -98,26 +108,25 @@ impl Parser {
     }
 
     fn take_event(&mut self) -> Option<Parsed> {
-        loop {
-            match &self.state {
-                Expecting::Line => {
-                    if let Some(event) = self.take_line()? {
-                        return Some(event);
-                    }
+        match self.state {
+            Expecting::Line => match self.take_line()? {
+                FirstLine::Complete(request) => Some(Parsed::Request(request)),
+                FirstLine::Malformed => Some(Parsed::Malformed),
+                FirstLine::OutOfSync => Some(self.out_of_sync()),
+                FirstLine::BeforeContent { head, length } => {
+                    self.state = Expecting::Content { head, length };
+                    self.take_content(length)
                 }
-                Expecting::Content { length, .. } => {
-                    let length = *length;
-                    return self.take_content(length);
-                }
-                Expecting::OutOfSync => return Some(Parsed::OutOfSync),
-            }
+            },
+            Expecting::Content { length, .. } => self.take_content(length),
+            Expecting::OutOfSync => Some(Parsed::OutOfSync),
         }
     }
 
     /// The buffer for the next bytes. It is limited, so that a read does not go beyond content that is awaited.
     pub fn space(&mut self) -> Limit<&mut BytesMut> {
         let bytes = match self.state {
-            Expecting::Content { length, .. } => (length + 2).saturating_sub(self.buffer.len()).max(1),
+            Expecting::Content { length, .. } => (length + CRLF_BYTES).saturating_sub(self.buffer.len()).max(1),
             _ => PIECE_BYTES,
         };
         self.buffer.reserve(bytes);
@@ -137,29 +146,20 @@ impl Parser {
         !self.buffer.is_empty() || matches!(self.state, Expecting::Content { .. })
     }
 
-    /// `None`: the line is incomplete. `Some(None)`: content follows.
-    fn take_line(&mut self) -> Option<Option<Parsed>> {
-        let line = match line_end(&self.buffer) {
-            Some(Ok(end)) => {
+    /// Remove the first line from the buffer, and parse it. `None`: the line is incomplete.
+    fn take_line(&mut self) -> Option<FirstLine> {
+        match line_end(&self.buffer) {
+            LineEnd::At(end) => {
                 let line = self.buffer.split_to(end);
-                self.buffer.advance(2);
-                parse_line(&line)
+                self.buffer.advance(CRLF_BYTES);
+                Some(parse_line(&line))
             }
-            Some(Err(NoEnd)) => FirstLine::OutOfSync,
-            None if may_begin_a_request(&self.buffer) => return None,
-            None => FirstLine::OutOfSync,
-        };
-        Some(match line {
-            FirstLine::Complete(request) => Some(Parsed::Request(request)),
-            FirstLine::Malformed => Some(Parsed::Malformed),
-            FirstLine::OutOfSync => Some(self.out_of_sync()),
-            FirstLine::BeforeContent { head, length } => {
-                self.state = Expecting::Content { head, length };
-                None
-            }
-        })
+            LineEnd::NotYet if may_begin_a_request(&self.buffer) => None,
+            LineEnd::NotYet | LineEnd::Invalid => Some(FirstLine::OutOfSync),
+        }
     }
 
+    /// Remove the content and its CRLF from the buffer. `None`: they are incomplete.
     fn take_content(&mut self, length: usize) -> Option<Parsed> {
         match self.buffer.get(length..)? {
             [b'\r', b'\n', ..] => {}
@@ -167,7 +167,7 @@ impl Parser {
             _ => return Some(self.out_of_sync()),
         }
         let content = self.buffer.split_to(length).freeze();
-        self.buffer.advance(2);
+        self.buffer.advance(CRLF_BYTES);
         match std::mem::take(&mut self.state) {
             Expecting::Content { head: Some(head), .. } => Some(Parsed::Request(head.with(content))),
             _ => Some(Parsed::Malformed),
@@ -191,18 +191,25 @@ impl Head {
     }
 }
 
-/// The line is too long, or ends without a carriage return.
-struct NoEnd;
+/// Where the first line of the buffer ends.
+enum LineEnd {
+    /// The position of its CRLF.
+    At(usize),
+    /// More bytes are needed.
+    NotYet,
+    /// The line is too long, or ends without a carriage return.
+    Invalid,
+}
 
-/// The length of the first line without CRLF; `None`: not known yet.
-fn line_end(buffer: &[u8]) -> Option<Result<usize, NoEnd>> {
-    let window = &buffer[..buffer.len().min(CS733_LINE_BYTES_MAX + 2)];
-    match window.iter().position(|b| *b == b'\n') {
-        Some(feed) if feed > 0 && window[feed - 1] == b'\r' => Some(Ok(feed - 1)),
-        Some(_) => Some(Err(NoEnd)),
+fn line_end(buffer: &[u8]) -> LineEnd {
+    let window = &buffer[..buffer.len().min(CS733_LINE_BYTES_MAX + CRLF_BYTES)];
+    match window.iter().position(|byte| *byte == b'\n') {
+        Some(feed) if feed > 0 && window[feed - 1] == b'\r' => LineEnd::At(feed - 1),
+        Some(_) => LineEnd::Invalid,
+        // Beyond the longest line, only its carriage return may have arrived.
         None => match window.get(CS733_LINE_BYTES_MAX..) {
-            None | Some([] | [b'\r']) => None,
-            Some(_) => Some(Err(NoEnd)),
+            None | Some([] | [b'\r']) => LineEnd::NotYet,
+            Some(_) => LineEnd::Invalid,
         },
     }
 }
@@ -210,20 +217,21 @@ fn line_end(buffer: &[u8]) -> Option<Result<usize, NoEnd>> {
 /// Whether an incomplete line may become a request. A client of another protocol may never end a line, so it gets an
 /// error at once.
 fn may_begin_a_request(line: &[u8]) -> bool {
-    match line.iter().position(|b| *b == b' ') {
+    match line.iter().position(|byte| *byte == b' ') {
         Some(end) => SUBCOMMANDS.contains(&&line[..end]),
         None => SUBCOMMANDS.iter().any(|verb| verb.starts_with(line) || line.strip_suffix(b"\r") == Some(verb)),
     }
 }
 
 fn parse_line(line: &[u8]) -> FirstLine {
-    let fields: Vec<&[u8]> = line.split(|b| *b == b' ').collect();
+    const NO_EXPIRY: &[u8] = b"0";
+    let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
     match fields[..] {
         [b"read", ref operands @ ..] => name_only(operands, |name| Request::Read { name }),
         [b"delete", ref operands @ ..] => name_only(operands, |name| Request::Delete { name }),
-        [b"write", name, count] => before_content(count, || head(name, None, b"0")),
+        [b"write", name, count] => before_content(count, || head(name, None, NO_EXPIRY)),
         [b"write", name, count, expiry] => before_content(count, || head(name, None, expiry)),
-        [b"cas", name, version, count] => before_content(count, || head(name, Some(version), b"0")),
+        [b"cas", name, version, count] => before_content(count, || head(name, Some(version), NO_EXPIRY)),
         [b"cas", name, version, count, expiry] => before_content(count, || head(name, Some(version), expiry)),
         _ => FirstLine::OutOfSync,
     }
@@ -237,6 +245,7 @@ fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> First
     }
 }
 
+/// `write` and `cas` continue with `count` bytes of content. `head` parses their other operands.
 fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> FirstLine {
     match number(count).and_then(|count| usize::try_from(count).ok()) {
         Some(length) if length <= PUT_BYTES_MAX => FirstLine::BeforeContent { head: head(), length },
@@ -244,13 +253,14 @@ fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> FirstLin
     }
 }
 
-fn head(field: &[u8], version: Option<&[u8]>, expiry: &[u8]) -> Option<Head> {
+/// Parse the operands of a `write` or `cas`. `None`: one of them is invalid.
+fn head(name_field: &[u8], version: Option<&[u8]>, expiry: &[u8]) -> Option<Head> {
     let version = match version {
         Some(digits) => Some(LogIndex(number(digits)?)),
         None => None,
     };
     let ns = number(expiry)?.checked_mul(1_000_000_000)?;
-    Some(Head { name: name(field)?, version, expiry_ns: (ns > 0).then_some(ns) })
+    Some(Head { name: name(name_field)?, version, expiry_ns: (ns > 0).then_some(ns) })
 }
 
 /// A [`Name`] without CR. Spaces and LF cannot occur, because they end a field or a line.

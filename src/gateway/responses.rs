@@ -1,7 +1,7 @@
 //! The response lines of the protocol, and which one each failure gets.
 //!
-//! The protocol has four error responses. The match below maps each refusal to one of them. It has no wildcard, so a
-//! new refusal does not compile until somebody has chosen its response.
+//! The protocol has only four error responses. So every failure that is neither a wrong version nor a missing file
+//! becomes `ERR_INTERNAL`.
 
 use crate::client::{Error, ErrorKind};
 use crate::fs::LogIndex;
@@ -51,7 +51,7 @@ impl From<Error> for Response {
     fn from(error: Error) -> Response {
         match error.kind() {
             ErrorKind::VersionMismatch { current } => Response::VersionMismatch { current: LogIndex(current) },
-            // `read` and `delete` are for files, so for them there is no *file* of this name.
+            // The protocol knows only regular files. For a directory or a link, there is no *file* of this name.
             ErrorKind::NotFound | ErrorKind::IsADirectory | ErrorKind::WrongKind => Response::FileNotFound,
             _ => Response::Internal,
         }
