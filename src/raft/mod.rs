@@ -41,7 +41,7 @@ mod transport;
 
 pub use base::blocking::compute;
 pub use base::clock::wall as wall_clock;
-pub use base::errors::Ending;
+pub use base::errors::ReplicaFailure;
 pub use base::history::History;
 pub use base::pauses;
 pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
@@ -68,7 +68,7 @@ pub use stored::StoredTree;
 // Released names.
 #[doc(hidden)]
 pub use {
-    LeaseCounts as LeaseHolders, LogEnd as Remains, TargetRole as Becomes,
+    LeaseCounts as LeaseHolders, LogEnd as Remains, ReplicaFailure as Ending, TargetRole as Becomes,
     keelfs_base::uptime::{Awake, since_boot},
     log_end as remains,
 };

@@ -1,6 +1,6 @@
 //! The parts of a replica that exist before Raft starts. All later ones use them.
 
-use super::base::errors::Endings;
+use super::base::errors::FirstFailure;
 use super::base::published::Published;
 use super::base::syncs::Syncs;
 use super::base::types::Reports;
@@ -43,7 +43,7 @@ pub struct Parts {
     /// Locked while the log contains bodies to which the published state does not refer yet. Then nothing may be
     /// reclaimed.
     pub space: Arc<Mutex<()>>,
-    pub endings: Endings,
+    pub failure: FirstFailure,
     /// Cancelled when the replica stops.
     pub stop: CancellationToken,
 }

@@ -2,7 +2,7 @@
 
 use super::base::blocking::{blocking, io_error};
 use super::base::clock::Clock;
-use super::base::errors::{Ending, Endings, storage_error};
+use super::base::errors::{FirstFailure, ReplicaFailure, storage_error};
 use super::base::published::Published;
 use super::base::settings::{Timing, Tuning, config};
 use super::base::types::{RoleMetrics, SnapshotMeta, entry_id};
@@ -72,9 +72,9 @@ impl Replica {
         tuning: Tuning,
     ) -> anyhow::Result<Replica> {
         let node = own.node.context("a replica needs a node id")?;
-        let (start, endings) = (own.start, Endings::default());
-        let reported = endings.clone();
-        log.on_failure(Box::new(move |error| reported.report(Ending::Storage(error))));
+        let (start, failure) = (own.start, FirstFailure::default());
+        let reported = failure.clone();
+        log.on_failure(Box::new(move |error| reported.report(ReplicaFailure::Storage(error))));
         let admission = Arc::<AdmissionControl>::default();
         let reports = admission.reports.clone();
         let peers = Arc::new(Peers::new(own, members, admission.clone(), reports.clone()));
@@ -106,16 +106,17 @@ impl Replica {
             retention,
             published,
             space: Arc::default(),
-            endings,
+            failure,
             stop: CancellationToken::new(),
         });
 
         let (network, store) = (Network(parts.clone()), Store::new(parts.clone()));
         let raft = Raft::new(node, config(timing)?, network, store, Machine::new(parts.clone(), loaded)).await;
         // If a storage error was reported, it says more than the error that openraft made of it.
-        let reported = parts.endings.first();
-        let raft =
-            raft.map_err(|e| reported.map_or_else(|| e.into(), Ending::into_error)).context("cannot start raft")?;
+        let reported = parts.failure.get();
+        let raft = raft
+            .map_err(|e| reported.map_or_else(|| e.into(), ReplicaFailure::into_error))
+            .context("cannot start raft")?;
         parts.reports.begin(raft.metrics());
 
         let (report_leader, leader) = watch::channel(None);
@@ -215,7 +216,7 @@ async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>
             Some(Err(_)) if !parts.stop.is_cancelled() => {
                 let why = parts.reports.now().running_state.err().map(|fatal| fatal.to_string());
                 leader.send_replace(None);
-                return parts.endings.report(Ending::Raft(why.unwrap_or_else(|| "raft has ended".into())));
+                return parts.failure.report(ReplicaFailure::Raft(why.unwrap_or_else(|| "raft has ended".into())));
             }
             _ => return,
         }

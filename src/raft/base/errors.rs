@@ -1,7 +1,7 @@
 //! Why a request had no result, and why a replica has failed.
 //!
 //! openraft passes errors on as text, but the message for the operator and the exit code depend on the error itself. So
-//! each storage error is reported to [`Endings`] before openraft gets it. Only the first report counts.
+//! each storage error is reported to [`FirstFailure`] before openraft gets it. Only the first report counts.
 
 use keelfs_log::StorageError;
 use std::fmt;
@@ -15,7 +15,7 @@ pub const STOPPING: &str = "this node is stopping";
 
 /// Why a replica has failed.
 #[derive(Clone, Debug)]
-pub enum Ending {
+pub enum ReplicaFailure {
     /// The disk failed, or its data is damaged and no peer has an intact copy.
     Storage(Arc<StorageError>),
     /// Its state differs from that of a majority.
@@ -24,48 +24,48 @@ pub enum Ending {
     Raft(String),
 }
 
-impl Ending {
+impl ReplicaFailure {
     /// An error with the storage error in its chain.
     pub fn into_error(self) -> anyhow::Error {
         match self {
-            Ending::Storage(error) => error.again().into(),
+            ReplicaFailure::Storage(error) => error.again().into(),
             other => anyhow::anyhow!("{other}"),
         }
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for ReplicaFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Ending::Storage(error) => error.fmt(f),
-            Ending::Diverged(why) | Ending::Raft(why) => f.write_str(why),
+            ReplicaFailure::Storage(error) => error.fmt(f),
+            ReplicaFailure::Diverged(why) | ReplicaFailure::Raft(why) => f.write_str(why),
         }
     }
 }
 
 /// Receives the reports.
 #[derive(Clone, Default)]
-pub struct Endings(Arc<SetOnce<Ending>>);
+pub struct FirstFailure(Arc<SetOnce<ReplicaFailure>>);
 
-impl Endings {
-    pub fn report(&self, ending: Ending) {
+impl FirstFailure {
+    pub fn report(&self, failure: ReplicaFailure) {
         // Fails after another report.
-        let _ = self.0.set(ending);
+        let _ = self.0.set(failure);
     }
 
     /// Report the result if it is a storage error, and pass it on.
-    pub fn note<T>(&self, result: io::Result<T>) -> io::Result<T> {
+    pub fn report_storage_error<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if let Some(error) = result.as_ref().err().and_then(storage_error) {
-            self.report(Ending::Storage(Arc::new(error.again())));
+            self.report(ReplicaFailure::Storage(Arc::new(error.again())));
         }
         result
     }
 
-    pub fn first(&self) -> Option<Ending> {
+    pub fn get(&self) -> Option<ReplicaFailure> {
         self.0.get().cloned()
     }
 
-    pub async fn wait(&self) -> Ending {
+    pub async fn wait(&self) -> ReplicaFailure {
         self.0.wait().await.clone()
     }
 }

@@ -8,7 +8,7 @@
 //! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So
 //! with more than 2000 entries per second, a difference is noticed after more entries, but not later.
 
-use crate::base::errors::Ending;
+use crate::base::errors::ReplicaFailure;
 use crate::base::pauses::until_next;
 use crate::members::voters::Voters;
 use crate::parts::Parts;
@@ -96,7 +96,7 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
 /// After the report nothing more is served. Then leave Raft.
 async fn fence(raft: &Raft, parts: &Parts, why: String) {
     tracing::error!("{why}");
-    parts.endings.report(Ending::Diverged(why));
+    parts.failure.report(ReplicaFailure::Diverged(why));
     if let Err(e) = raft.shutdown().await {
         tracing::error!("cannot stop raft: {e}");
     }

@@ -15,7 +15,7 @@ pub mod witnesses;
 use super::base::barrier::Barrier;
 use super::base::blocking::blocking;
 use super::base::clock::{self, Clock};
-use super::base::errors::{Ending, STOPPING, unless_stopped};
+use super::base::errors::{ReplicaFailure, STOPPING, unless_stopped};
 use super::base::history::History;
 use super::base::late_bodies::LateBodies;
 use super::base::types::*;
@@ -372,8 +372,8 @@ impl Replica {
     }
 
     /// Resolves when Raft or the log has failed, with the reason. The process must then end.
-    pub async fn failed(&self) -> Ending {
-        self.parts.endings.wait().await
+    pub async fn failed(&self) -> ReplicaFailure {
+        self.parts.failure.wait().await
     }
 
     /// Stop Raft. The outcome of proposals in flight is unknown to their proposers.
@@ -412,8 +412,8 @@ impl Replica {
 
     /// Fails once this replica has failed or stopped. Then it must not serve its state any more.
     pub fn going_on(&self) -> Result<(), TryError> {
-        match self.parts.endings.first() {
-            Some(ending) => Err(TryError::Stopped { why: ending.to_string() }),
+        match self.parts.failure.get() {
+            Some(failure) => Err(TryError::Stopped { why: failure.to_string() }),
             None if self.parts.stop.is_cancelled() => Err(TryError::Stopped { why: STOPPING.into() }),
             None => Ok(()),
         }

@@ -204,7 +204,7 @@ impl RaftStateMachine<Types> for Machine {
                     log.place_snapshot(staged).map_err(io_error)?;
                     Ok(state)
                 });
-                let state = self.parts.endings.note(placed.await)?;
+                let state = self.parts.failure.report_storage_error(placed.await)?;
                 if let Some(last) = &meta.last_log_id {
                     durable(|done| self.parts.log.purge(entry_id(*last), done)).await?;
                 }
@@ -279,7 +279,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot<SnapshotData>> {
-        let Parts { log, endings, .. } = &*self.parts;
+        let Parts { log, failure, .. } = &*self.parts;
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
         // openraft may apply an entry before it is durable here, and the snapshot refers to its body.
         durable(|done| log.append(Vec::new(), done)).await?;
@@ -294,7 +294,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 }
             }
             written => {
-                endings.note(written)?;
+                failure.report_storage_error(written)?;
                 on_disk(log, Some(&meta))
             }
         }

@@ -95,7 +95,7 @@ impl Store {
         if let Some(entries) = self.tail.lock().get(start, end, bytes_max) {
             return Ok(entries);
         }
-        let stored = self.parts.endings.note(self.read_repaired(range, bytes_max, bodies).await)?;
+        let stored = self.parts.failure.report_storage_error(self.read_repaired(range, bytes_max, bodies).await)?;
         stored.into_iter().map(payload::from_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)
     }
 

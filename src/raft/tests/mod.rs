@@ -1,6 +1,6 @@
 //! Replicas over real sockets, and over real files or simulated disks.
 
-use super::base::errors::Endings;
+use super::base::errors::FirstFailure;
 use super::base::payload::StoredMeta;
 use super::base::published::Published;
 use super::base::types::{Reports, Vote};
@@ -91,7 +91,7 @@ fn parts_alone(log: &Log) -> Arc<Parts> {
         views: Views::new(published.clone()),
         published,
         space: Arc::default(),
-        endings: Endings::default(),
+        failure: FirstFailure::default(),
         stop: CancellationToken::new(),
     })
 }

@@ -231,7 +231,7 @@ async fn a_diverged_replica_fences_itself_and_the_others_continue() {
     forge(cluster.log_of(2), b"file-3", b"eilf-3");
     cluster.boot(2).await;
     let wrong = cluster.replica(2);
-    let Ok(Ending::Diverged(why)) = tokio::time::timeout(PATIENCE, wrong.failed()).await else {
+    let Ok(ReplicaFailure::Diverged(why)) = tokio::time::timeout(PATIENCE, wrong.failed()).await else {
         panic!("node 2 continues");
     };
     assert!(why.contains("node 2") && why.contains("a majority (node 1 "), "{why}");
