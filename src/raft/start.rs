@@ -147,7 +147,7 @@ impl Replica {
             late_bodies: Default::default(),
             beginning: Mutex::default(),
             installer: Installer::default(),
-            lane: Default::default(),
+            append_queue: Default::default(),
             exports: Exports::default(),
             last_judged: Default::default(),
             repairing: Default::default(),

@@ -29,7 +29,7 @@ use super::repair::install::Installer;
 use super::repair::scrub::ScrubHandle;
 use super::repair::state::Exports;
 use super::storage::machine::Raft;
-use super::transport::lane::Lane;
+use super::transport::append_queue::AppendQueue;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -76,7 +76,7 @@ pub struct Inner {
     /// Locked while the cluster time at the start of a term is determined.
     pub(super) beginning: tokio::sync::Mutex<()>,
     pub(super) installer: Installer,
-    pub(super) lane: Lane,
+    pub(super) append_queue: AppendQueue,
     pub(super) exports: Exports,
     /// See [`repair_body`].
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,

@@ -165,7 +165,7 @@ impl Replica {
         if self.may_apply_later(&request) {
             request.leader_commit = None;
         }
-        let result = self.lane.submit(raft, request);
+        let result = self.append_queue.submit(raft, request);
         async move {
             let _accepted = accepted;
             let result = result.await?;

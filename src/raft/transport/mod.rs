@@ -1,5 +1,5 @@
 //! The requests of Raft that a node sends, and the entries that it receives.
 
-pub mod lane;
+pub mod append_queue;
 pub mod network;
 mod pipeline;

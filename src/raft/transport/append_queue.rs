@@ -17,12 +17,12 @@ use std::pin::pin;
 use tokio::sync::oneshot;
 
 #[derive(Default)]
-pub struct Lane {
+pub struct AppendQueue {
     /// Closed when the latest request is in openraft's queue.
     latest: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
-impl Lane {
+impl AppendQueue {
     /// Give a request its place now. Later ones wait until the future is polled or dropped.
     pub fn submit(
         &self,
