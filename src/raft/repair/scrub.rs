@@ -10,7 +10,7 @@
 //! and refuses without either. Nothing else is lost, because every entry is on a majority of the nodes.
 
 use super::bodies::{fetch_body, missing};
-use super::bookmark::{Bookmark, load_damage, save_damage};
+use super::scrub_progress::{ScrubProgress, load_damage, save_damage};
 use super::{dead_bodies, lost};
 use crate::base::blocking::{blocking, compute, io_error};
 use crate::parts::Parts;
@@ -32,7 +32,7 @@ const FIRST_AFTER: Duration = Duration::from_secs(300);
 /// The time from the beginning of one pass to the next one.
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// How often a slow pass notes how far it is.
-const BOOKMARK_INTERVAL: Duration = Duration::from_secs(10);
+const SAVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the node checks whether the files with lost bodies were deleted.
 const LOST_INTERVAL: Duration = Duration::from_millis(500);
 /// The most findings of one pass that are kept in full.
@@ -63,7 +63,7 @@ pub struct ScrubHandle {
     unrepaired: Arc<Mutex<Vec<(u64, String)>>>,
     /// The number of [`lost`] bodies, and the findings of the first ones.
     lost: Arc<Mutex<(u64, Vec<Finding>)>>,
-    bookmark: Arc<Mutex<Bookmark>>,
+    progress: Arc<Mutex<ScrubProgress>>,
     demanded: Arc<Mutex<u64>>,
     demands: mpsc::Sender<Demand>,
 }
@@ -168,7 +168,7 @@ impl ScrubHandle {
 
     /// When a pass last ended, since 1970.
     pub fn ended_seconds(&self) -> Option<u64> {
-        self.bookmark.lock().ended_seconds
+        self.progress.lock().ended_seconds
     }
 
     /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`:
@@ -185,8 +185,8 @@ impl ScrubHandle {
 /// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
-    let (status, known, unrepaired, lost, bookmark, demanded) = Default::default();
-    let handle = ScrubHandle { status, known, unrepaired, lost, bookmark, demanded, demands };
+    let (status, known, unrepaired, lost, progress, demanded) = Default::default();
+    let handle = ScrubHandle { status, known, unrepaired, lost, progress, demanded, demands };
     let (stop, shared) = (parts.stop.clone(), handle.clone());
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
@@ -196,15 +196,15 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
 }
 
 async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
-    let ScrubHandle { status, bookmark, .. } = shared;
-    let loaded = Bookmark::load(&parts.log).await;
-    *bookmark.lock() = loaded;
+    let ScrubHandle { status, progress, .. } = shared;
+    let loaded = ScrubProgress::load(&parts.log).await;
+    *progress.lock() = loaded;
     let mut next = Instant::now() + if loaded.next.is_some() { Duration::ZERO } else { FIRST_AFTER };
     loop {
         let pass_when_due = async {
             tokio::time::sleep_until(next.into()).await;
             next = Instant::now() + PASS_EVERY;
-            let from = *bookmark.lock();
+            let from = *progress.lock();
             Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(from).await;
         };
         // A requested pass replaces the slow one.
@@ -212,7 +212,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
             () = pass_when_due, if rate > 0 => {}
             demand = wanted.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
-                Pass { raft, parts, shared, repair, rate: None }.run(Bookmark::default()).await;
+                Pass { raft, parts, shared, repair, rate: None }.run(ScrubProgress::default()).await;
                 status.lock().demand_done = number;
             }
         }
@@ -229,7 +229,7 @@ struct Pass<'s> {
 }
 
 impl Pass<'_> {
-    async fn run(&self, from: Bookmark) {
+    async fn run(&self, from: ScrubProgress) {
         {
             let mut status = self.shared.status.lock();
             self.shared.unrepaired.lock().clear();
@@ -242,7 +242,7 @@ impl Pass<'_> {
         self.snapshot().await;
         self.shared.forget_repaired(self.parts).await;
         let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
-        self.remember(Bookmark { ended_seconds, ..Bookmark::default() }).await;
+        self.remember(ScrubProgress { ended_seconds, ..ScrubProgress::default() }).await;
         let mut status = self.shared.status.lock();
         status.running = false;
         status.passes += 1;
@@ -251,14 +251,14 @@ impl Pass<'_> {
         }
     }
 
-    async fn remember(&self, bookmark: Bookmark) {
-        *self.shared.bookmark.lock() = bookmark;
-        bookmark.save(&self.parts.log).await;
+    async fn remember(&self, progress: ScrubProgress) {
+        *self.shared.progress.lock() = progress;
+        progress.save(&self.parts.log).await;
     }
 
-    fn bookmark_at(&self, index: u64) -> Bookmark {
+    fn progress_at(&self, index: u64) -> ScrubProgress {
         let status = self.shared.status.lock();
-        Bookmark { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.bookmark.lock() }
+        ScrubProgress { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.progress.lock() }
     }
 
     /// Get an intact copy from another node: of the entry if it is in the log, otherwise of the body. If no other node
@@ -325,8 +325,8 @@ impl Pass<'_> {
         let mut remembered = Instant::now();
         while let Some(index) = next.filter(|index| *index <= last) {
             next = log.next_stored(index + 1);
-            if self.rate.is_some() && remembered.elapsed() >= BOOKMARK_INTERVAL {
-                self.remember(self.bookmark_at(index)).await;
+            if self.rate.is_some() && remembered.elapsed() >= SAVE_PROGRESS_INTERVAL {
+                self.remember(self.progress_at(index)).await;
                 remembered = Instant::now();
             }
             if !is_needed(self.parts, index) {

@@ -1,7 +1,7 @@
 //! Damage on one node's disk is found, repaired from the others, and never served. It never stops more than that node.
 
 use super::*;
-use crate::repair::bookmark::Bookmark;
+use crate::repair::scrub_progress::ScrubProgress;
 use keelfs_base::codec;
 use keelfs_fs::{Importer, Item};
 use keelfs_log::StorageError;
@@ -290,7 +290,7 @@ async fn unrepaired_damage_is_reported_after_a_restart_until_its_file_is_replace
     // The node was stopped during a pass, which had gone beyond the damage.
     let replica = cluster.replica(1);
     let next = Some(replica.holds().0);
-    Bookmark { next, ..Bookmark::default() }.save(&replica.parts.log).await;
+    ScrubProgress { next, ..ScrubProgress::default() }.save(&replica.parts.log).await;
     drop(replica);
     cluster.tuning.scrub_bytes_per_second = 1 << 30;
     cluster.restart(1).await;

@@ -1,7 +1,7 @@
 //! Background work that must fit a large or old cluster.
 
 use super::*;
-use crate::repair::bookmark::Bookmark;
+use crate::repair::scrub_progress::ScrubProgress;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_continues_after_a_restart_and_remembers_its_end() {
@@ -9,7 +9,7 @@ async fn the_scrub_continues_after_a_restart_and_remembers_its_end() {
     for number in 0..40 {
         cluster.put(&number.to_string(), body(number, 10_000)).await;
     }
-    Bookmark { next: Some(0), ..Bookmark::default() }.save(&cluster.replica(1).parts.log).await;
+    ScrubProgress { next: Some(0), ..ScrubProgress::default() }.save(&cluster.replica(1).parts.log).await;
     let mut restart = async |scrub_bytes_per_second| {
         cluster.stop(1).await;
         cluster.tuning = Tuning { scrub_bytes_per_second, ..TUNING };

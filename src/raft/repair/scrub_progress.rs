@@ -13,7 +13,7 @@ const DAMAGE_NOTE: &str = "damage";
 const DAMAGED_ENTRIES_MAX: usize = 24;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bookmark {
+pub struct ScrubProgress {
     /// The entry at which the current pass continues. `None`: it has ended.
     pub next: Option<u64>,
     /// The damaged parts before that entry which were not repaired.
@@ -22,8 +22,8 @@ pub struct Bookmark {
     pub ended_seconds: Option<u64>,
 }
 
-impl Bookmark {
-    pub async fn load(log: &Log) -> Bookmark {
+impl ScrubProgress {
+    pub async fn load(log: &Log) -> ScrubProgress {
         load(log, NOTE).await
     }
 
