@@ -69,7 +69,7 @@ pub struct AdmissionControl {
 impl AdmissionCheck for AdmissionControl {
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         let Some(published) = self.published.get() else { return Ok(()) };
-        let admitted = published.root().fit(node, &noted(start));
+        let admitted = published.root().fit(node, &node_start(start));
         admitted.and_then(|()| self.compare(node, start)).map_err(rejection)
     }
 
@@ -245,7 +245,7 @@ fn is_admitted(known: &[KnownVoters], own: NodeId, admitted_by: &BTreeSet<NodeId
 }
 
 /// A start as the replicated state contains it.
-pub fn noted(start: &Start) -> NodeStart {
+pub fn node_start(start: &Start) -> NodeStart {
     let Start { instance, incarnation, run, log_end } = *start;
     NodeStart { instance: instance.as_u128(), incarnation, run, log_end: LogIndex(log_end) }
 }

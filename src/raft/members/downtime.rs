@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How often the last stamp is recorded.
-const NOTE_EVERY: Duration = Duration::from_secs(1);
+const RECORD_EVERY: Duration = Duration::from_secs(1);
 /// After a reboot the wall clock comes from a clock that counts whole seconds.
 const WALL_CLOCK_GRAIN: Duration = Duration::from_secs(1);
 /// If the wall clock moves by so much against the steady clock, somebody has set it.
@@ -63,7 +63,7 @@ impl Seen {
 
 /// The record on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Noted {
+struct ClockRecord {
     term: u64,
     cluster: ClusterTime,
     wall: Duration,
@@ -77,15 +77,15 @@ pub struct Downtime {
     old: u64,
     seen: Mutex<Option<Seen>>,
     /// The last record, and the offset between wall clock and steady clock at that time.
-    noted: Mutex<Option<(Noted, Duration)>>,
+    noted: Mutex<Option<(ClockRecord, Duration)>>,
     begin: Instant,
 }
 
 impl Downtime {
     /// Must be made before Raft applies anything.
     pub fn new(log: Log, published: Arc<Published>) -> Downtime {
-        let noted = log.note().and_then(|note| payload::decode_formatted::<Noted>("clock", &note).ok());
-        let seen = noted.map(|Noted { term, cluster, wall }| Seen { term, cluster, at: At::Wall(wall) });
+        let noted = log.note().and_then(|note| payload::decode_formatted::<ClockRecord>("clock", &note).ok());
+        let seen = noted.map(|ClockRecord { term, cluster, wall }| Seen { term, cluster, at: At::Wall(wall) });
         let old = log.state().last.map_or(0, |last| last.index);
         Downtime { log, published, old, seen: Mutex::new(seen), noted: Mutex::default(), begin: Instant::now() }
     }
@@ -93,7 +93,7 @@ impl Downtime {
     /// Record the last stamp from time to time.
     pub async fn run(&self, reports: &Reports) -> Infallible {
         loop {
-            until_next(NOTE_EVERY).await;
+            until_next(RECORD_EVERY).await;
             let Some((noted, durable)) = self.look(reports.now().current_term) else { continue };
             let log = self.log.clone();
             let written = blocking(move || {
@@ -108,11 +108,11 @@ impl Downtime {
 
     /// Look at the last stamp, if it is of the current term. Returns what to record, and whether durably: after a
     /// change of the wall clock, the previous record of this term would be wrong.
-    fn look(&self, term: u64) -> Option<(Noted, bool)> {
+    fn look(&self, term: u64) -> Option<(ClockRecord, bool)> {
         let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.old)?;
         *self.seen.lock() = Some(Seen { term, cluster: stamp.cluster, at: At::Here(stamp.at) });
         let wall = since_1970();
-        let noted = Noted { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
+        let noted = ClockRecord { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
         let ahead = wall.saturating_sub(self.begin.elapsed());
         let mut before = self.noted.lock();
         let is_set = before.is_none_or(|(_, before)| before.abs_diff(ahead) >= JUMP);
@@ -144,14 +144,14 @@ fn since_1970() -> Duration {
 
 /// The cluster time that is recorded.
 #[cfg(test)]
-pub fn noted(log: &Log) -> Option<ClusterTime> {
-    payload::decode_formatted::<Noted>("clock", &log.note()?).ok().map(|noted| noted.cluster)
+pub fn recorded_time(log: &Log) -> Option<ClusterTime> {
+    payload::decode_formatted::<ClockRecord>("clock", &log.note()?).ok().map(|noted| noted.cluster)
 }
 
 /// Make a stopped node believe that it stopped so many hours earlier; negative: later.
 #[cfg(test)]
-pub fn age_note(log: &Log, hours: i64) {
-    let mut noted: Noted = payload::decode_formatted("clock", &log.note().unwrap()).unwrap();
+pub fn age_record(log: &Log, hours: i64) {
+    let mut noted: ClockRecord = payload::decode_formatted("clock", &log.note().unwrap()).unwrap();
     let by = Duration::from_secs(3600 * hours.unsigned_abs());
     noted.wall = if hours > 0 { noted.wall - by } else { noted.wall + by };
     log.write_note(&payload::encode_formatted("clock", &noted).unwrap(), true).unwrap();

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::RangeInclusive;
 
-const NOTE: &str = "lost";
+const LOST_FILE: &str = "lost";
 
 /// Where to look for the lost bodies. A note is too short to list them.
 #[derive(Serialize, Deserialize)]
-pub struct LostNote {
+pub struct LostRange {
     pub within: RangeInclusive<LogIndex>,
     pub count: u64,
 }
@@ -28,12 +28,12 @@ pub fn find(log: &Log, state: &State, within: RangeInclusive<LogIndex>) -> Vec<L
 
 pub fn save(log: &Log, lost: &[LogIndex]) -> io::Result<()> {
     let ends = lost.first().zip(lost.last());
-    let note = ends.map(|(first, last)| LostNote { within: *first..=*last, count: lost.len() as u64 });
-    log.write_named_note(NOTE, &codec::encode(NOTE, &note).map_err(io_error)?, true)
+    let note = ends.map(|(first, last)| LostRange { within: *first..=*last, count: lost.len() as u64 });
+    log.write_named_note(LOST_FILE, &codec::encode(LOST_FILE, &note).map_err(io_error)?, true)
 }
 
-pub async fn load(log: &Log) -> Option<LostNote> {
+pub async fn load(log: &Log) -> Option<LostRange> {
     let log = log.clone();
-    let note = blocking(move || Ok(log.named_note(NOTE))).await.ok()??;
-    codec::decode(NOTE, &note).ok()?
+    let note = blocking(move || Ok(log.named_note(LOST_FILE))).await.ok()??;
+    codec::decode(LOST_FILE, &note).ok()?
 }

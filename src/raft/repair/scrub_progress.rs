@@ -7,8 +7,8 @@ use keelfs_log::Log;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-const NOTE: &str = "scrub";
-const DAMAGE_NOTE: &str = "damage";
+const PROGRESS_FILE: &str = "scrub";
+const DAMAGE_FILE: &str = "damage";
 /// So many indexes fit into a note.
 const DAMAGED_ENTRIES_MAX: usize = 24;
 
@@ -24,23 +24,23 @@ pub struct ScrubProgress {
 
 impl ScrubProgress {
     pub async fn load(log: &Log) -> ScrubProgress {
-        load(log, NOTE).await
+        load(log, PROGRESS_FILE).await
     }
 
     /// After a failure, the next start reads some data again.
     pub async fn save(self, log: &Log) {
-        save(log, NOTE, self).await;
+        save(log, PROGRESS_FILE, self).await;
     }
 }
 
 /// The first entries whose bodies are known to be damaged.
 pub async fn load_damage(log: &Log) -> Vec<LogIndex> {
-    load(log, DAMAGE_NOTE).await
+    load(log, DAMAGE_FILE).await
 }
 
 pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
     entries.truncate(DAMAGED_ENTRIES_MAX);
-    save(log, DAMAGE_NOTE, entries).await;
+    save(log, DAMAGE_FILE, entries).await;
 }
 
 async fn load<T: DeserializeOwned + Default>(log: &Log, name: &'static str) -> T {

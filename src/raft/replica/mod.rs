@@ -21,7 +21,7 @@ use super::base::late_bodies::LateBodies;
 use super::base::types::*;
 use super::base::views::Views;
 use super::leases::Leases;
-use super::members::admission::{AdmissionControl, noted};
+use super::members::admission::{AdmissionControl, node_start};
 use super::members::progress;
 use super::parts::Parts;
 use super::repair::bodies::repair_body;
@@ -350,7 +350,7 @@ impl Replica {
 
     /// This start of this node, as the replicated state contains it.
     pub fn start_noted(&self) -> NodeStart {
-        noted(&self.start)
+        node_start(&self.start)
     }
 
     /// Which processes may take part: those of other nodes, and this one.

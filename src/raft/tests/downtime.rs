@@ -1,7 +1,7 @@
 //! Cluster time after a downtime of the whole cluster.
 
 use super::*;
-use crate::members::downtime::{age_note, noted};
+use crate::members::downtime::{age_record, recorded_time};
 use keelfs_fs::ClusterTime;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
@@ -14,14 +14,14 @@ impl Cluster {
         self.agree().await;
         let seen = self.replica(1).state().cluster_time();
         for replica in self.running() {
-            let is_noted = || noted(&replica.parts.log).is_some_and(|noted| noted >= seen);
-            until("the last stamp is recorded", is_noted).await;
+            let is_recorded = || recorded_time(&replica.parts.log).is_some_and(|recorded| recorded >= seen);
+            until("the last stamp is recorded", is_recorded).await;
         }
         for id in 1..=3 {
             self.stop(id).await;
         }
         for (node, hours) in self.nodes.iter().zip(hours) {
-            age_note(&Log::open(node.directory.path()).unwrap(), hours);
+            age_record(&Log::open(node.directory.path()).unwrap(), hours);
         }
         for id in 1..=3 {
             self.boot(id).await;
