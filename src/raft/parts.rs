@@ -3,7 +3,7 @@
 use super::base::errors::FirstFailure;
 use super::base::published::Published;
 use super::base::syncs::Syncs;
-use super::base::types::Reports;
+use super::base::types::SharedMetrics;
 use super::base::views::Views;
 use super::leases::Leases;
 use super::members::admission::AdmissionControl;
@@ -31,7 +31,7 @@ pub struct Parts {
     pub appended: watch::Sender<u64>,
     pub peers: Arc<Peers>,
     pub admission: Arc<AdmissionControl>,
-    pub reports: Reports,
+    pub metrics: SharedMetrics,
     pub published: Arc<Published>,
     pub leases: Leases,
     pub disks: Arc<Disks>,
@@ -55,25 +55,25 @@ impl Parts {
     }
 
     pub fn voters(&self) -> Voters {
-        self.reports.read(|report| Voters::of(&report.membership_config))
+        self.metrics.read(|metrics| Voters::of(&metrics.membership_config))
     }
 
     /// The members that are witnesses.
     pub fn witnesses(&self) -> BTreeSet<NodeId> {
-        let state = self.published.root();
-        self.reports.membership().nodes().map(|(node, _)| *node).filter(|node| state.is_witness(*node)).collect()
+        let state = self.published.state();
+        self.metrics.membership().nodes().map(|(node, _)| *node).filter(|node| state.is_witness(*node)).collect()
     }
 
     /// Whether this node must have the body of this entry, according to the published state.
     pub fn needs_body(&self, index: LogIndex) -> bool {
-        let state = self.published.root();
+        let state = self.published.state();
         index >= self.retention.first_needed(&state) && state.refers_to(index)
     }
 
     /// As [`progress::successor`]. A witness is the last choice.
     pub fn successor(&self, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let (report, state) = (self.reports.now(), self.published.root());
-        let data_node = progress::successor(&report, within, |node| able(node) && !state.is_witness(node));
-        data_node.or_else(|| progress::successor(&report, within, able))
+        let (metrics, state) = (self.metrics.now(), self.published.state());
+        let data_node = progress::successor(&metrics, within, |node| able(node) && !state.is_witness(node));
+        data_node.or_else(|| progress::successor(&metrics, within, able))
     }
 }

@@ -76,12 +76,12 @@ impl Replica {
         let reported = failure.clone();
         log.on_failure(Box::new(move |error| reported.report(ReplicaFailure::Storage(error))));
         let admission = Arc::<AdmissionControl>::default();
-        let reports = admission.reports.clone();
-        let peers = Arc::new(Peers::new(own, members, admission.clone(), reports.clone()));
+        let metrics = admission.metrics.clone();
+        let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
 
         // A restarted voter does not know when it last heard a leader.
         let silence = log.vote().map(|_| timing.election_max);
-        let trust = Trust::new(timing.election_max, silence, reports.clone());
+        let trust = Trust::new(timing.election_max, silence, metrics.clone());
         let retention = Retention::new(node);
         let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
         let published = Arc::new(Published::new(state));
@@ -100,7 +100,7 @@ impl Replica {
             appended: watch::Sender::new(0),
             peers,
             admission,
-            reports,
+            metrics,
             leases,
             views: Views::new(published.clone()),
             retention,
@@ -117,7 +117,7 @@ impl Replica {
         let raft = raft
             .map_err(|e| reported.map_or_else(|| e.into(), ReplicaFailure::into_error))
             .context("cannot start raft")?;
-        parts.reports.begin(raft.metrics());
+        parts.metrics.begin(raft.metrics());
 
         let (report_leader, leader) = watch::channel(None);
         let compared = Arc::default();
@@ -133,7 +133,7 @@ impl Replica {
                 admission.stay_known(peers, *own).await;
             }
         });
-        spawn(&raft, &parts, |_, parts| async move { parts.downtime.run(&parts.reports).await });
+        spawn(&raft, &parts, |_, parts| async move { parts.downtime.run(&parts.metrics).await });
         spawn(&raft, &parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
         spawn(&raft, &parts, move |_, parts| async move { parts.leases.hold(&parts.peers, node, start.run).await });
         spawn(&raft, &parts, |_, parts| async move { parts.leases.look_ahead().await });
@@ -214,7 +214,7 @@ async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>
         match parts.stop.run_until_cancelled(role.changed()).await {
             Some(Ok(())) => {}
             Some(Err(_)) if !parts.stop.is_cancelled() => {
-                let why = parts.reports.now().running_state.err().map(|fatal| fatal.to_string());
+                let why = parts.metrics.now().running_state.err().map(|fatal| fatal.to_string());
                 leader.send_replace(None);
                 return parts.failure.report(ReplicaFailure::Raft(why.unwrap_or_else(|| "raft has ended".into())));
             }

@@ -17,7 +17,7 @@ const HASHES_KEPT: usize = 65_536;
 
 pub struct Published {
     pub history: History,
-    root: ArcSwap<State>,
+    state: ArcSwap<State>,
     applied: watch::Sender<LogIndex>,
     stamped: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
@@ -41,15 +41,15 @@ impl Published {
         let hashes = Mutex::new(BTreeMap::from([(applied, state.hash())]));
         Published {
             history: History::new(applied),
-            root: ArcSwap::from_pointee(state),
+            state: ArcSwap::from_pointee(state),
             applied: watch::Sender::new(applied),
             stamped: Mutex::default(),
             hashes,
         }
     }
 
-    pub fn root(&self) -> Arc<State> {
-        self.root.load_full()
+    pub fn state(&self) -> Arc<State> {
+        self.state.load_full()
     }
 
     pub fn applied(&self) -> LogIndex {
@@ -74,7 +74,7 @@ impl Published {
                 kept.pop_first();
             }
         }
-        self.root.store(Arc::new(state.clone()));
+        self.state.store(Arc::new(state.clone()));
         self.applied.send_replace(state.applied());
     }
 

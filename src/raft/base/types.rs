@@ -45,9 +45,9 @@ pub type RoleMetrics =
 
 /// What openraft reports. Clones share it.
 #[derive(Clone, Default)]
-pub struct Reports(Arc<OnceLock<Metrics>>);
+pub struct SharedMetrics(Arc<OnceLock<Metrics>>);
 
-impl Reports {
+impl SharedMetrics {
     /// Called once, when Raft runs.
     pub fn begin(&self, metrics: Metrics) {
         let _ = self.0.set(metrics);
@@ -63,7 +63,7 @@ impl Reports {
 
     /// The membership that is in effect.
     pub fn membership(&self) -> Arc<StoredMembership> {
-        self.read(|report| report.membership_config.clone())
+        self.read(|metrics| metrics.membership_config.clone())
     }
 
     /// A part of it, without a copy of the rest. `part` cannot capture anything, so it cannot read the report again.

@@ -38,7 +38,7 @@ impl Views {
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
         // Under the lock: whoever reclaims space finds either this view, or a state that is not newer.
-        let state = self.published.root();
+        let state = self.published.state();
         let (at, is_full) = (state.applied(), kept.len() >= VIEWS_MAX);
         if is_full && !kept.contains_key(&at) {
             return None;

@@ -137,7 +137,7 @@ impl Leases {
         {
             let mut state = self.state.lock();
             state.touches.receive(entries);
-            if self.published.root().format() >= CARRIED_REPORTS_FORMAT {
+            if self.published.state().format() >= CARRIED_REPORTS_FORMAT {
                 state.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
             }
         }
@@ -178,7 +178,7 @@ impl Leases {
     fn examine(&self) {
         {
             let (mut state, now) = (self.state.lock(), Instant::now());
-            let found = state.touches.examine(&self.published.root());
+            let found = state.touches.examine(&self.published.state());
             state.clients.add(found, now);
             // Without clients, an entry is heard as soon as it arrives.
             if state.touches.is_waiting() && state.clients.any(now) {
@@ -199,7 +199,7 @@ impl Leases {
 
     fn preview(&self) {
         loop {
-            let Some(mut preview) = self.state.lock().touches.preview(&self.published.root()) else { return };
+            let Some(mut preview) = self.state.lock().touches.preview(&self.published.state()) else { return };
             preview.apply();
             self.state.lock().touches.advance(preview);
             self.examine();
@@ -312,7 +312,7 @@ impl Leases {
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.published.root().format() >= FORMAT
+        self.published.state().format() >= FORMAT
     }
 
     // --- a node with readers
@@ -326,7 +326,7 @@ impl Leases {
     ) -> Option<Local<T>> {
         let (first, leads) = self.may_answer()?;
         loop {
-            let tree = self.published.root();
+            let tree = self.published.state();
             if tree.applied().0 < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
                 self.published.wait(LogIndex(first), deadline).await.then_some(())?;
                 continue;

@@ -100,7 +100,7 @@ impl Leases {
         let (mut state, now) = (self.state.lock(), Instant::now());
         state.report_by.take();
         let term = state.lease?.term;
-        if state.touches.received?.term != term || self.published.root().format() < CARRIED_REPORTS_FORMAT {
+        if state.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
             return None;
         }
         state.confirmed = state.heard(now);

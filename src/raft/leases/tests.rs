@@ -190,7 +190,7 @@ fn a_state_after_truncated_entries_is_not_used() {
         let common = node.leader.clone();
         node.link(2, 70);
         node.expire(2);
-        let mut preview = node.leases.state.lock().touches.preview(&node.leases.published.root()).unwrap();
+        let mut preview = node.leases.state.lock().touches.preview(&node.leases.published.state()).unwrap();
         preview.apply();
         if !is_in_progress {
             node.leases.preview();

@@ -15,7 +15,7 @@
 //!   may just have become the only one, or have restarted. So a node's vote for itself waits like its vote for any
 //!   other. Cost: when the only node is replaced, changes wait for one voter lease.
 
-use crate::base::types::{LeaderId, Reports, Types, Vote};
+use crate::base::types::{LeaderId, SharedMetrics, Types, Vote};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::CLOCK_RATE_MARGIN;
 use keelfs_base::uptime::Awake;
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 pub struct Trust {
     voter_lease: Duration,
-    reports: Reports,
+    metrics: SharedMetrics,
     promised: Mutex<Promised>,
     awake: Awake,
 }
@@ -51,17 +51,17 @@ pub struct Leading {
 
 impl Trust {
     /// `silence`: how long this node, which has voted before it started, neither votes nor campaigns.
-    pub fn new(voter_lease: Duration, silence: Option<Duration>, reports: Reports) -> Trust {
+    pub fn new(voter_lease: Duration, silence: Option<Duration>, metrics: SharedMetrics) -> Trust {
         let silence = silence.filter(|_| !bugs::is_enabled(Bug::VoteAfterRestart));
         let silent_until = silence.map(|time| Instant::now() + time);
         let promised = Mutex::new(Promised { silent_until, ..Promised::default() });
-        Trust { voter_lease, reports, promised, awake: Awake::new() }
+        Trust { voter_lease, metrics, promised, awake: Awake::new() }
     }
 
     /// Whether this node leads, is trusted, and has applied an entry of its own, and so everything that earlier leaders
     /// have shown. The caller may rely on the result until its end: this node remembers it.
     pub fn leading(&self) -> Option<Leading> {
-        let (id, sent) = self.reports.read(last_round)?;
+        let (id, sent) = self.metrics.read(last_round)?;
         let until = sent + self.voter_lease.mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut promised = self.promised.lock();
         if until <= Instant::now() || !self.awake.since(sent) || promised.ending == Some(id) {
@@ -78,7 +78,7 @@ impl Trust {
 
     /// The leader that this node knows, or itself.
     pub fn leader(&self) -> Option<LeaderId> {
-        let vote = self.reports.read(|report| report.vote);
+        let vote = self.metrics.read(|metrics| metrics.vote);
         vote.committed.then_some(vote.leader_id)
     }
 
@@ -92,7 +92,7 @@ impl Trust {
     /// trust.
     pub fn hear(&self, leader: LeaderId) {
         // openraft rejects an earlier leader, whose requests must not delay elections.
-        if leader >= self.reports.read(|report| report.vote.leader_id) {
+        if leader >= self.metrics.read(|metrics| metrics.vote.leader_id) {
             let mut promised = self.promised.lock();
             promised.heard = promised.heard.max(Some((leader, Instant::now())));
         }
@@ -137,17 +137,18 @@ impl Trust {
 
 /// If this node leads and has applied an entry of its own: when it sent the last round that a majority has
 /// acknowledged.
-fn last_round(report: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
-    let id = report.vote.leader_id;
-    let leads = report.running_state.is_ok() && report.state.is_leader() && report.vote.committed;
-    if !leads || report.last_applied.is_none_or(|last| last.leader_id != id) {
+fn last_round(metrics: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
+    let id = metrics.vote.leader_id;
+    let leads = metrics.running_state.is_ok() && metrics.state.is_leader() && metrics.vote.committed;
+    if !leads || metrics.last_applied.is_none_or(|last| last.leader_id != id) {
         return None;
     }
     // Read before the age is: the result is not later than the time when the round was sent.
     let now = Instant::now();
-    if report.membership_config.voter_ids().all(|node| node == report.id) || bugs::is_enabled(Bug::TrustWithoutMajority)
+    if metrics.membership_config.voter_ids().all(|node| node == metrics.id)
+        || bugs::is_enabled(Bug::TrustWithoutMajority)
     {
         return Some((id, now));
     }
-    Some((id, now.checked_sub(report.last_quorum_acked?.into_inner().elapsed())?))
+    Some((id, now.checked_sub(metrics.last_quorum_acked?.into_inner().elapsed())?))
 }

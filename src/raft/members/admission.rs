@@ -19,7 +19,7 @@
 use super::voters::Voters;
 use crate::base::payload::MembersAt;
 use crate::base::published::Published;
-use crate::base::types::{LogId, Reports, StoredMembership};
+use crate::base::types::{LogId, SharedMetrics, StoredMembership};
 use crate::peers::Peers;
 use crate::peers::messages::INTRODUCE;
 use futures_util::StreamExt;
@@ -53,7 +53,7 @@ type Process = (u64, u64);
 /// Which processes this node admits, and which members have admitted this process.
 #[derive(Default)]
 pub struct AdmissionControl {
-    pub reports: Reports,
+    pub metrics: SharedMetrics,
     /// Empty until the state is loaded. Until then every process is admitted.
     pub published: OnceLock<Arc<Published>>,
     /// Each node's latest process, and when it has first appeared here. A leader has compared it with the former one.
@@ -69,7 +69,7 @@ pub struct AdmissionControl {
 impl AdmissionCheck for AdmissionControl {
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         let Some(published) = self.published.get() else { return Ok(()) };
-        let admitted = published.root().fit(node, &node_start(start));
+        let admitted = published.state().fit(node, &node_start(start));
         admitted.and_then(|()| self.compare(node, start)).map_err(rejection)
     }
 
@@ -122,9 +122,9 @@ impl AdmissionControl {
     /// While this node leads: the last committed entry that another node is known to have. This is right even for a
     /// node that no longer leads and does not know it yet, because committed entries are never removed.
     fn acknowledged_by(&self, node: NodeId) -> u64 {
-        let report = self.reports.now();
-        let committed = report.cluster_committed.map_or(0, |id| id.index);
-        let matched = report.replication.filter(|_| node != report.id);
+        let metrics = self.metrics.now();
+        let committed = metrics.cluster_committed.map_or(0, |id| id.index);
+        let matched = metrics.replication.filter(|_| node != metrics.id);
         let matched = matched.and_then(|matched| matched.get(&node).copied().flatten());
         matched.map_or(0, |id| id.index.min(committed))
     }
@@ -186,7 +186,7 @@ impl AdmissionControl {
     }
 
     pub fn introduction(&self) -> MembersAt {
-        MembersAt::from(&*self.reports.membership())
+        MembersAt::from(&*self.metrics.membership())
     }
 
     /// A node that introduces itself has checked this process before.
@@ -202,7 +202,7 @@ impl AdmissionControl {
 
     /// The newest membership that is known here.
     pub fn newest_membership(&self) -> Arc<StoredMembership> {
-        let (own, received) = (self.reports.membership(), self.received.lock());
+        let (own, received) = (self.metrics.membership(), self.received.lock());
         if received.log_id() > own.log_id() { received.clone() } else { own }
     }
 
@@ -213,8 +213,8 @@ impl AdmissionControl {
     }
 
     fn may_vote(&self, peers: &Peers, own: NodeId, waited: Duration) -> bool {
-        let report = self.reports.now();
-        let (last, committed) = (report.membership_config, report.committed_membership_config);
+        let metrics = self.metrics.now();
+        let (last, committed) = (metrics.membership_config, metrics.committed_membership_config);
         let is_first = Voters::of(&last).is_empty();
         let known = [last, committed, self.newest_membership()];
         let known = known.map(|known| KnownVoters { entry: *known.log_id(), voters: Voters::of(&known) });

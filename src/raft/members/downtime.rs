@@ -18,7 +18,7 @@ use crate::base::clock::wall;
 use crate::base::pauses::until_next;
 use crate::base::payload;
 use crate::base::published::Published;
-use crate::base::types::Reports;
+use crate::base::types::SharedMetrics;
 use keelfs_base::timing::DOWNTIME_MIN;
 use keelfs_fs::ClusterTime;
 use keelfs_log::Log;
@@ -91,10 +91,10 @@ impl Downtime {
     }
 
     /// Record the last stamp from time to time.
-    pub async fn run(&self, reports: &Reports) -> Infallible {
+    pub async fn run(&self, metrics: &SharedMetrics) -> Infallible {
         loop {
             until_next(RECORD_EVERY).await;
-            let Some((noted, durable)) = self.look(reports.now().current_term) else { continue };
+            let Some((noted, durable)) = self.look(metrics.now().current_term) else { continue };
             let log = self.log.clone();
             let written = blocking(move || {
                 let note = payload::encode_formatted("clock", &noted).map_err(io_error)?;

@@ -10,42 +10,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The members that have responded within this time, and this node.
-pub fn responding(report: &RaftMetrics<Types>, within: Duration) -> BTreeSet<NodeId> {
-    silences(report).filter(|(_, silence)| *silence <= within).map(|(node, _)| node).chain([report.id]).collect()
+pub fn responding(metrics: &RaftMetrics<Types>, within: Duration) -> BTreeSet<NodeId> {
+    silences(metrics).filter(|(_, silence)| *silence <= within).map(|(node, _)| node).chain([metrics.id]).collect()
 }
 
 /// How long ago each other member has responded, if it ever has.
-pub fn silences(report: &RaftMetrics<Types>) -> impl Iterator<Item = (NodeId, Duration)> + '_ {
-    let others = report.heartbeat.iter().flatten().filter(|(node, _)| **node != report.id);
+pub fn silences(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = (NodeId, Duration)> + '_ {
+    let others = metrics.heartbeat.iter().flatten().filter(|(node, _)| **node != metrics.id);
     others.filter_map(|(node, at)| Some((*node, at.as_ref()?.elapsed())))
 }
 
 /// The index up to which another member is known to have this log on its disk.
-pub fn matched(report: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
-    Some(report.replication.as_ref()?.get(&node)?.as_ref()?.index)
+pub fn matched(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
+    Some(metrics.replication.as_ref()?.get(&node)?.as_ref()?.index)
 }
 
 /// How many entries of this log the member is not known to have. `None`: it is not known to have any.
-pub fn lag(report: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
-    if node == report.id {
+pub fn lag(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
+    if node == metrics.id {
         return Some(0);
     }
-    Some(report.last_log_index.unwrap_or(0).saturating_sub(matched(report, node)?))
+    Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched(metrics, node)?))
 }
 
 /// The bytes of the entries up to `applied` that each other member lacks, as far as this log has them.
-pub fn lacking_bytes(report: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
-    let others = report.replication.iter().flatten().filter(|(node, _)| **node != report.id);
+pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
+    let others = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
     let lacking = |matched| log.bytes_since(matched).saturating_sub(log.bytes_since(applied.0));
     others.map(|(node, matched)| (*node, lacking(matched.map_or(0, |id| id.index)))).collect()
 }
 
 /// The voter that should lead after this node: one of the `able` ones that has responded within this time, and of these
 /// the one with the smallest lag.
-pub fn successor(report: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let (voters, responding) = (Voters::of(&report.membership_config).all(), responding(report, within));
-    let candidates = voters.intersection(&responding).filter(|node| **node != report.id && able(**node));
-    candidates.min_by_key(|node| lag(report, **node).unwrap_or(u64::MAX)).copied()
+pub fn successor(metrics: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    let (voters, responding) = (Voters::of(&metrics.membership_config).all(), responding(metrics, within));
+    let candidates = voters.intersection(&responding).filter(|node| **node != metrics.id && able(**node));
+    candidates.min_by_key(|node| lag(metrics, **node).unwrap_or(u64::MAX)).copied()
 }
 
 #[cfg(test)]
@@ -60,24 +60,24 @@ mod tests {
     #[test]
     fn the_successor_is_the_voter_with_the_smallest_lag_that_responds() {
         let second = Duration::from_secs(1);
-        let mut report = RaftMetrics::<Types>::new_initial(1);
-        report.last_log_index = Some(100);
+        let mut metrics = RaftMetrics::<Types>::new_initial(1);
+        metrics.last_log_index = Some(100);
         let members = [(2, 99, 0), (3, 100, 9), (4, 98, 1), (5, 100, 0)];
         let entry = |index| Some(log_id(EntryId { term: 1, node: 1, index }));
-        report.replication = Some(members.iter().map(|(node, matched, _)| (*node, entry(*matched))).collect());
+        metrics.replication = Some(members.iter().map(|(node, matched, _)| (*node, entry(*matched))).collect());
         let at = |silent: u32| Some((InstantOf::<Types>::now() - silent * second).into());
-        report.heartbeat = Some(members.iter().map(|(node, _, silent)| (*node, at(*silent))).collect());
+        metrics.heartbeat = Some(members.iter().map(|(node, _, silent)| (*node, at(*silent))).collect());
         let successor = |voters: &[NodeId], able: &[NodeId]| {
             let nodes: BTreeMap<_, _> = voters.iter().map(|node| (*node, Member::default())).collect();
             let membership = Membership::new(vec![voters.iter().copied().collect()], nodes).unwrap();
             let membership_config = Arc::new(StoredMembership::new(None, membership));
-            super::successor(&RaftMetrics { membership_config, ..report.clone() }, 2 * second, |node| {
+            super::successor(&RaftMetrics { membership_config, ..metrics.clone() }, 2 * second, |node| {
                 able.contains(&node)
             })
         };
         assert_eq!(successor(&[1, 2, 3, 4], &[1, 2, 3, 4, 5]), Some(2), "3 is silent, 5 is a learner");
         assert_eq!(successor(&[1, 2, 3, 4], &[1, 3, 4]), Some(4));
         assert_eq!(successor(&[1, 3], &[1, 3]), None);
-        assert_eq!((lag(&report, 4), lag(&report, 6)), (Some(2), None));
+        assert_eq!((lag(&metrics, 4), lag(&metrics, 6)), (Some(2), None));
     }
 }

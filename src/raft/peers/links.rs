@@ -5,7 +5,7 @@
 
 use super::messages;
 use crate::base::blocking::io_error;
-use crate::base::types::{Reports, StoredMembership};
+use crate::base::types::{SharedMetrics, StoredMembership};
 use bytes::Bytes;
 use keelfs_net::{AdmissionCheck, Identity, Link, NodeAddress, NodeId, Purpose, Resolver};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ pub struct Peers {
     links: Mutex<BTreeMap<(NodeId, Purpose), Link>>,
     /// Decides which nodes may take part.
     admission: Arc<dyn AdmissionCheck>,
-    reports: Reports,
+    metrics: SharedMetrics,
     /// When the last message of a leader arrived.
     leader_heard: Mutex<Option<Instant>>,
 }
@@ -33,7 +33,7 @@ impl Peers {
         own: Identity,
         configured: BTreeMap<NodeId, A>,
         admission: Arc<dyn AdmissionCheck>,
-        reports: Reports,
+        metrics: SharedMetrics,
     ) -> Peers {
         Peers {
             own,
@@ -41,19 +41,19 @@ impl Peers {
             resolver: Resolver::default(),
             links: Mutex::default(),
             admission,
-            reports,
+            metrics,
             leader_heard: Mutex::default(),
         }
     }
 
     /// The members whose addresses are known, learners included. Empty: the membership is not known yet.
     pub fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
-        self.addresses_of(&self.reports.membership())
+        self.addresses_of(&self.metrics.membership())
     }
 
     /// One of them.
     pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
-        self.address(node, &self.reports.membership().get_node(&node)?.address)
+        self.address(node, &self.metrics.membership().get_node(&node)?.address)
     }
 
     /// The addresses of another membership.

@@ -76,7 +76,7 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
         None => Err(StorageError::NoBody { index }),
     };
     // The state is read afterwards: the body may have been reclaimed meanwhile.
-    let state = published.root();
+    let state = published.state();
     let is_dead = !state.refers_to(LogIndex(index)) || (read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead));
     // The receiver may have no space for a dead body.
     if is_dead { Ok(Err(state.applied())) } else { read.map(Ok) }
@@ -249,8 +249,8 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     if !parts.needs_body(index) {
         return Err(unneeded());
     }
-    let (mut sources, leader) = (parts.current_peers(), parts.reports.now().current_leader);
-    sources.sort_by_key(|(node, _)| (parts.published.root().is_witness(*node), Some(*node) != leader));
+    let (mut sources, leader) = (parts.current_peers(), parts.metrics.now().current_leader);
+    sources.sort_by_key(|(node, _)| (parts.published.state().is_witness(*node), Some(*node) != leader));
     let mut fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
     if fetcher.fetch(vec![index.0]).await?.is_empty() { Ok(()) } else { Err(unneeded()) }
 }

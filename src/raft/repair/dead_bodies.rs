@@ -90,7 +90,7 @@ async fn free(parts: &Parts) -> io::Result<u64> {
 
 /// Whether freeing these bodies gains enough space for the leader's live bodies that this node lacks.
 async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
-    let (log, state) = (&parts.log, parts.published.root());
+    let (log, state) = (&parts.log, parts.published.state());
     let from = parts.retention.first_needed(&state).max(LogIndex(state.applied().0 + 1));
     let Some(live) = ask_leader::<u64>(parts, LIVE_BYTES, &from).await? else { return Ok(false) };
     let bytes_of = |indexes: &[u64]| indexes.iter().filter_map(|index| stored_bytes(log, *index)).sum();
@@ -123,7 +123,7 @@ async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io:
 
 /// `None`: no other node is known to lead.
 async fn ask_leader<A: DeserializeOwned>(parts: &Parts, kind: u8, request: &impl Serialize) -> io::Result<Option<A>> {
-    let leader = parts.reports.read(|report| report.current_leader);
+    let leader = parts.metrics.read(|metrics| metrics.current_leader);
     let Some(leader) = parts.current_peers().into_iter().find(|(node, _)| Some(*node) == leader) else {
         return Ok(None);
     };

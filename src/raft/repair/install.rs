@@ -80,7 +80,7 @@ impl Installer {
         from: NodeId,
         begin: SnapshotBegin,
     ) -> io::Result<Progress> {
-        let own = parts.reports.now().vote;
+        let own = parts.metrics.now().vote;
         if own > Vote::from(begin.vote) {
             return Ok(Progress::Installed { vote: own.into() });
         }

@@ -101,7 +101,7 @@ impl ScrubHandle {
         let Some(note) = lost::load(&parts.log).await else { return Ok(()) };
         *self.lost.lock() = (note.count, Vec::new());
         parts.published.watch().wait_for(|applied| applied >= note.within.end()).await.map_err(io_error)?;
-        let (log, state) = (parts.log.clone(), parts.published.root());
+        let (log, state) = (parts.log.clone(), parts.published.state());
         let mut bodies = blocking(move || Ok(lost::find(&log, &state, note.within))).await?;
         while !bodies.is_empty() {
             let begun = Instant::now();
@@ -289,7 +289,7 @@ impl Pass<'_> {
             "{damage}; no other node has entry {index} any more: purging the log up to it, after a snapshot"
         );
         while !is_purged() {
-            let snapshot = self.parts.reports.now().snapshot.map(|id| id.index);
+            let snapshot = self.parts.metrics.now().snapshot.map(|id| id.index);
             let triggered = if snapshot >= Some(index) {
                 self.raft.trigger().purge_log(index).await
             } else {
@@ -356,9 +356,9 @@ impl Pass<'_> {
     async fn missing_bodies(&self) {
         let mut from = LogIndex(0);
         loop {
-            let root = self.parts.published.root();
-            from = from.max(self.parts.retention.first_needed(&root));
-            let missing = missing(&self.parts.log, &root, from, 0..0).await.unwrap_or_default();
+            let state = self.parts.published.state();
+            from = from.max(self.parts.retention.first_needed(&state));
+            let missing = missing(&self.parts.log, &state, from, 0..0).await.unwrap_or_default();
             let Some(last) = missing.last() else { return };
             from = LogIndex(last + 1);
             let (mut found, mut repaired) = (false, false);
@@ -452,8 +452,8 @@ async fn finding_of(parts: &Parts, index: LogIndex) -> Option<Finding> {
 }
 
 async fn files_of(parts: &Parts, index: LogIndex) -> Vec<String> {
-    let root = parts.published.root();
-    let paths = blocking(move || Ok(root.files_of_body(index, FILES_MAX))).await.unwrap_or_default();
+    let state = parts.published.state();
+    let paths = blocking(move || Ok(state.files_of_body(index, FILES_MAX))).await.unwrap_or_default();
     paths.iter().map(|path| path.escape_ascii().to_string()).collect()
 }
 

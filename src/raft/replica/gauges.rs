@@ -54,13 +54,13 @@ impl Replica {
     }
 
     pub fn gauges(&self) -> Gauges {
-        let snapshot = self.parts.reports.now().snapshot.map_or(0, |id| id.index);
+        let snapshot = self.parts.metrics.now().snapshot.map_or(0, |id| id.index);
         Gauges {
             snapshot_time: compute(|| self.parts.log.snapshot_time()),
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot),
             syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
             leases: self.parts.leases.holders(),
-            silences: progress::silences(&self.parts.reports.now()).collect(),
+            silences: progress::silences(&self.parts.metrics.now()).collect(),
         }
     }
 }

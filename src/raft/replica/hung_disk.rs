@@ -25,7 +25,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
         }
         has_warned = is_behind;
         if is_behind
-            && parts.reports.read(|report| report.state.is_leader())
+            && parts.metrics.read(|metrics| metrics.state.is_leader())
             && let Some(successor) = able_successor(&parts)
         {
             parts.leases.end_promises().await;
@@ -39,10 +39,10 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
 /// changes wait in both cases, but reads do not.
 fn able_successor(parts: &Parts) -> Option<NodeId> {
     let durable = parts.log.state().durable.map_or(0, |id| id.index);
-    let report = parts.reports.now();
-    let mut able = progress::responding(&report, HUNG_TIME / 4);
+    let metrics = parts.metrics.now();
+    let mut able = progress::responding(&metrics, HUNG_TIME / 4);
     able.retain(|node| *node != parts.own && parts.disks.has_space(*node));
-    able.retain(|node| progress::matched(&report, *node) > Some(durable));
+    able.retain(|node| progress::matched(&metrics, *node) > Some(durable));
     let is_able = |node| able.contains(&node);
     if !parts.voters().have_majority(is_able) {
         return None;

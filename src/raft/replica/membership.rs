@@ -132,7 +132,7 @@ impl Replica {
 
     /// The members' addresses as the membership contains them. Some may be names.
     pub fn places(&self) -> BTreeMap<NodeId, NodeAddress> {
-        let membership = self.parts.reports.membership();
+        let membership = self.parts.metrics.membership();
         membership.nodes().filter_map(|(node, member)| Some((*node, member.address.parse().ok()?))).collect()
     }
 
@@ -201,7 +201,7 @@ impl Replica {
     /// Make a change that needs one entry, if the membership is still the one that was checked.
     async fn change(&self, view: &MembershipView, changes: Changes) -> Result<(), MemberError> {
         let changed = self.raft.change_membership_if(changes, false, follows(view.entry)).await;
-        changed.map(drop).map_err(|error| why_not(error, view.entry, *self.parts.reports.membership().log_id()))
+        changed.map(drop).map_err(|error| why_not(error, view.entry, *self.parts.metrics.membership().log_id()))
     }
 
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
@@ -222,7 +222,7 @@ impl Replica {
             raft.change_membership_if(finish(), false, follows(Some(first.log_id))).await
         });
         let changed = task.await.map_err(|_| TryError::Unknown)?;
-        changed.map(drop).map_err(|error| why_not(error, checked, *self.parts.reports.membership().log_id()))
+        changed.map(drop).map_err(|error| why_not(error, checked, *self.parts.metrics.membership().log_id()))
     }
 
     /// The leader's view. Only members that have responded since this call count as alive.
@@ -245,7 +245,7 @@ impl Replica {
     }
 
     pub(super) fn view(&self, within: Duration) -> MembershipView {
-        MembershipView::new(&self.parts.reports.now(), &self.state(), &self.parts.log, &self.parts.disks, within)
+        MembershipView::new(&self.parts.metrics.now(), &self.state(), &self.parts.log, &self.parts.disks, within)
     }
 
     /// The membership as this node knows it.

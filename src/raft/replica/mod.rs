@@ -154,7 +154,7 @@ impl Replica {
 
     /// The newest published state. This never waits.
     pub fn state(&self) -> Arc<State> {
-        self.parts.published.root()
+        self.parts.published.state()
     }
 
     /// The latest events.
@@ -185,7 +185,7 @@ impl Replica {
     /// Whether a working leader is within reach of this node: it has received a message of one within this time, or it
     /// leads, and a majority has responded to it. A leader with a slow disk continues to send and respond.
     pub fn hears_leader(&self, within: Duration) -> bool {
-        let metrics = self.parts.reports.now();
+        let metrics = self.parts.metrics.now();
         if !metrics.state.is_leader() {
             return self.parts.peers.hears_leader(within);
         }
@@ -195,7 +195,7 @@ impl Replica {
 
     /// Leader only: the members that respond, and have the whole log.
     pub fn members_up_to_date(&self) -> BTreeSet<NodeId> {
-        let metrics = self.parts.reports.now();
+        let metrics = self.parts.metrics.now();
         let mut members = progress::responding(&metrics, ELECTION_TIMEOUT_MAX);
         members.retain(|node| progress::lag(&metrics, *node) == Some(0));
         members
@@ -207,7 +207,7 @@ impl Replica {
         if bugs::is_enabled(Bug::WallClockExpiry) {
             return Some(clock::from_wall(clock::wall()));
         }
-        Some(self.clock.peek(leader.term, self.parts.published.root().cluster_time(), Instant::now()))
+        Some(self.clock.peek(leader.term, self.parts.published.state().cluster_time(), Instant::now()))
     }
 
     /// Whether this node lags behind because its disk is full, so that its state is old.
@@ -221,8 +221,8 @@ impl Replica {
     }
 
     pub fn status(&self) -> ReplicaStatus {
-        let state = self.parts.published.root();
-        let metrics = self.parts.reports.now();
+        let state = self.parts.published.state();
+        let metrics = self.parts.metrics.now();
         ReplicaStatus {
             role: format!("{:?}", metrics.state).to_lowercase(),
             term: metrics.current_term,
@@ -387,7 +387,7 @@ impl Replica {
     /// The leader id of a proposal made now, if this node leads.
     pub(super) fn leading(&self) -> Result<LeaderId, TryError> {
         self.going_on()?;
-        let leading = self.parts.reports.read(|metrics| {
+        let leading = self.parts.metrics.read(|metrics| {
             // The vote alone is not enough: after a restart, a former leader still has its committed vote.
             let leads = metrics.state.is_leader() && metrics.vote.committed;
             let id = if leads { Ok(metrics.vote.leader_id) } else { Err(leader_of(metrics)) };
@@ -395,7 +395,7 @@ impl Replica {
         });
         match leading {
             Some(leading) => leading.map_err(|leader| self.not_leader(leader)),
-            None => Err(self.stopped(&self.parts.reports.now().running_state.err().unwrap_or(Fatal::Stopped))),
+            None => Err(self.stopped(&self.parts.metrics.now().running_state.err().unwrap_or(Fatal::Stopped))),
         }
     }
 

@@ -102,7 +102,7 @@ impl Replica {
         let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
         // Checked again after the wait: the stamp belongs to this term.
         let leader = self.leading()?;
-        if request.command.format() > self.parts.published.root().format() {
+        if request.command.format() > self.parts.published.state().format() {
             return Ok(Err(Refusal::Unsupported));
         }
         if request.command.grows() {

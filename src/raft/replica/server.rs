@@ -97,11 +97,11 @@ impl Replica {
                 response
             }
             messages::DEAD_BODIES => {
-                let (indexes, state) = (messages::header(&message)?, published.root());
+                let (indexes, state) = (messages::header(&message)?, published.state());
                 answer(kind, &blocking(move || Ok(dead_bodies::among(&state, indexes))).await?)
             }
             messages::LIVE_BYTES => {
-                let (from, log, state) = (messages::header(&message)?, log.clone(), published.root());
+                let (from, log, state) = (messages::header(&message)?, log.clone(), published.state());
                 answer(kind, &blocking(move || Ok(dead_bodies::live_bytes(&log, &state, from))).await?)
             }
             messages::FETCH_ENTRIES => {

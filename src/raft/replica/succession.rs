@@ -22,7 +22,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     let trust = &parts.leases.trust;
     // The vote is read each time: a node that has voted for a successor meanwhile must not campaign against it.
     let followed = || {
-        let vote = parts.reports.read(|report| report.vote);
+        let vote = parts.metrics.read(|metrics| metrics.vote);
         trust.heard().filter(|(leader, _)| vote.committed && vote.leader_id == *leader && leader.node_id != parts.own)
     };
     parts.admission.admitted().await;
@@ -33,7 +33,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
             sleep(timing.election_min).await;
             continue;
         };
-        let order = |node| (parts.published.root().is_witness(node), node);
+        let order = |node| (parts.published.state().is_witness(node), node);
         let earlier = |node: &&NodeId| order(**node) < order(parts.own) && **node != leader.node_id;
         let rank = parts.voters().all().iter().filter(earlier).count() as u32;
         let due = heard + timing.election_max + turn / 4 + turn * rank;

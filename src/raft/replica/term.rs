@@ -33,7 +33,7 @@ impl Replica {
             Some(last) if !self.parts.downtime.has_just_seen(last.term) => self.time_of_majority(last.term).await,
             _ => None,
         };
-        let applied = self.parts.published.root().cluster_time();
+        let applied = self.parts.published.state().cluster_time();
         let time = confirmed.map_or(applied, |time| time.max(applied));
         let passed = Duration::from_nanos(time.0 - applied.0);
         if passed >= DOWNTIME_MIN {

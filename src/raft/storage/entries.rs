@@ -6,7 +6,7 @@
 
 use crate::base::blocking::{blocking, durable, io_error};
 use crate::base::published::Published;
-use crate::base::types::{Reports, body_length};
+use crate::base::types::{SharedMetrics, body_length};
 use crate::members::admission::AdmissionControl;
 use crate::parts::Parts;
 use crate::peers::Peers;
@@ -51,7 +51,7 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
     range: Range<u64>,
 ) -> Vec<Entry> {
     let admission = Arc::<AdmissionControl>::default();
-    let peers = Peers::new(own.clone(), members.clone(), admission, Reports::default());
+    let peers = Peers::new(own.clone(), members.clone(), admission, SharedMetrics::default());
     tokio::runtime::Handle::current().block_on(async {
         tracing::warn!("entries of {range:?} are damaged here; asking the other nodes for them");
         let deadline = Instant::now() + PATIENCE;

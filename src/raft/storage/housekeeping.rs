@@ -169,8 +169,8 @@ impl Housekeeping {
         self.note_lags();
         self.transfer_if_full().await;
         self.parts.views.end_idle();
-        let report = self.parts.reports.now();
-        let (snapshot, purged) = (report.snapshot.map_or(0, |id| id.index), report.purged.map_or(0, |id| id.index));
+        let metrics = self.parts.metrics.now();
+        let (snapshot, purged) = (metrics.snapshot.map_or(0, |id| id.index), metrics.purged.map_or(0, |id| id.index));
         if self.snapshot_is_due(snapshot, done) || self.leads_with_stale_snapshot(snapshot, done) {
             done.snapshot_at = Instant::now();
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
@@ -188,7 +188,7 @@ impl Housekeeping {
 
     fn note_shortage(&self, done: &mut Done) {
         let full = self.parts.disks.is_full();
-        let is_witness = self.parts.retention.horizon(&self.parts.published.root()).is_some();
+        let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
         match (done.full, full) {
             (false, true) if is_witness => {
                 tracing::error!("storage full: this witness accepts no more data; see `keelfs status`")
@@ -205,20 +205,20 @@ impl Housekeeping {
 
     /// Only a leader knows them. Members that are silent or full do not catch up.
     fn note_lags(&self) {
-        let (Parts { own, log, disks, published, catching_up, .. }, report) = (&*self.parts, self.parts.reports.now());
-        let mut lags = progress::lacking_bytes(&report, log, published.applied());
+        let (Parts { own, log, disks, published, catching_up, .. }, metrics) = (&*self.parts, self.parts.metrics.now());
+        let mut lags = progress::lacking_bytes(&metrics, log, published.applied());
         lags.retain(|node, _| disks.has_space(*node));
         catching_up.note_lags(*own, &lags);
     }
 
     /// A leader with a full disk transfers leadership to a node with space.
     async fn transfer_if_full(&self) {
-        let (Parts { disks, leases, .. }, report) = (&*self.parts, self.parts.reports.now());
-        if !report.state.is_leader() {
+        let (Parts { disks, leases, .. }, metrics) = (&*self.parts, self.parts.metrics.now());
+        if !metrics.state.is_leader() {
             disks.does_not_lead();
             return;
         }
-        let voters = Voters::of(&report.membership_config);
+        let voters = Voters::of(&metrics.membership_config);
         let should = disks.decide(&voters, 0) == Decision::Transfer && disks.begin_transfer();
         let successor = || self.parts.successor(SILENT_AFTER, |node| disks.has_space(node));
         if (should || disks.is_transferring())
@@ -235,15 +235,15 @@ impl Housekeeping {
     fn snapshot_is_due(&self, snapshot: u64, done: &mut Done) -> bool {
         let since = self.parts.log.bytes_since(snapshot);
         if !done.short {
-            let root = self.parts.published.root();
-            let (schedule, entries) = (self.schedule(&root), root.applied().0.saturating_sub(snapshot));
+            let state = self.parts.published.state();
+            let (schedule, entries) = (self.schedule(&state), state.applied().0.saturating_sub(snapshot));
             let are_many = entries >= SNAPSHOT_AFTER_ENTRIES.max(schedule.inodes / INODES_PER_ENTRY);
             if !are_many && !self.is_worth_a_snapshot(since, done) {
                 done.due_since = None;
                 return false;
             }
             let waited = done.due_since.get_or_insert_with(Instant::now).elapsed();
-            return schedule.may_begin(root.cluster_time(), waited);
+            return schedule.may_begin(state.cluster_time(), waited);
         }
         let (free, needed) = self.parts.log.space_for_snapshot();
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
@@ -260,31 +260,31 @@ impl Housekeeping {
     /// The receiver of a snapshot fetches the bodies from the members that the snapshot names. All of them may have left,
     /// so a leader needs a snapshot that names itself.
     fn leads_with_stale_snapshot(&self, snapshot: u64, done: &mut Done) -> bool {
-        let (Parts { own, log, published, reports, .. }, address) = (&*self.parts, |it: &Member| it.address.clone());
-        let report = reports.now();
-        let changed = report.membership_config.log_id().map_or(0, |id| id.index);
+        let (Parts { own, log, published, metrics, .. }, address) = (&*self.parts, |it: &Member| it.address.clone());
+        let metrics = metrics.now();
+        let changed = metrics.membership_config.log_id().map_or(0, |id| id.index);
         let is_after_snapshot = (snapshot + 1..=published.applied().0).contains(&changed);
-        if !report.state.is_leader() || !is_after_snapshot || done.agreeing == Some((snapshot, changed)) {
+        if !metrics.state.is_leader() || !is_after_snapshot || done.agreeing == Some((snapshot, changed)) {
             return false;
         }
         let (stored, (free, needed)) = compute(|| (newest(log), log.space_for_snapshot()));
         let Some(meta) = stored.ok().flatten().and_then(|meta| meta.snapshot_meta().ok()) else { return false };
-        let [then, now] = [&meta.last_membership, &*report.membership_config].map(|it| it.get_node(own).map(address));
+        let [then, now] = [&meta.last_membership, &*metrics.membership_config].map(|it| it.get_node(own).map(address));
         done.agreeing = (then == now).then_some((snapshot, changed));
         then != now && free >= needed
     }
 
-    fn schedule(&self, root: &State) -> Schedule {
-        let inodes = match root.answer(&Query::Usage) {
+    fn schedule(&self, state: &State) -> Schedule {
+        let inodes = match state.answer(&Query::Usage) {
             Ok(Answer::Usage(usage)) => usage.inodes,
             _ => 0,
         };
-        let report = self.parts.reports.now();
-        let members = || report.membership_config.nodes().map(|(node, _)| *node);
+        let metrics = self.parts.metrics.now();
+        let members = || metrics.membership_config.nodes().map(|(node, _)| *node);
         Schedule {
-            rank: members().filter(|node| *node < report.id).count() as u64,
+            rank: members().filter(|node| *node < metrics.id).count() as u64,
             members: members().count().max(1) as u64,
-            leads: report.state.is_leader(),
+            leads: metrics.state.is_leader(),
             inodes,
         }
     }
@@ -310,7 +310,7 @@ impl Housekeeping {
     fn reclaim_is_due(&self, done: &Done) -> bool {
         let reclaimed = &done.reclaimed;
         let is_new_pause = done.have_writes_paused() && reclaimed.at < done.grown.0 + PAUSE_TIME;
-        let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.root()) > reclaimed.first_needed;
+        let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
         let pause = match () {
             () if done.short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
             () if has_new_horizon => reclaimed.took,
@@ -327,7 +327,7 @@ impl Housekeeping {
     /// does not refer to its bodies yet.
     async fn reclaim(&self, done: &mut Done) {
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
-        let (log, state) = (self.parts.log.clone(), self.parts.published.root());
+        let (log, state) = (self.parts.log.clone(), self.parts.published.state());
         // After the newest state: a view that is kept later refers to no older body than that state.
         let views = self.parts.views.states();
         let (at, applied) = (Instant::now(), state.applied());

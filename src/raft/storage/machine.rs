@@ -49,7 +49,7 @@ pub struct Machine {
 impl Machine {
     /// Begin with the published state, which was loaded from this snapshot.
     pub fn new(parts: Arc<Parts>, loaded: SnapshotMeta) -> Machine {
-        let state = State::clone(&parts.published.root());
+        let state = State::clone(&parts.published.state());
         let machine = Machine { state, meta: loaded, parts };
         machine.note_loaded_stamp();
         machine

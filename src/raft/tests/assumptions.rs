@@ -34,7 +34,7 @@ async fn openraft_dates_a_quorum_by_the_sending_of_its_requests() {
     cluster.set_election_timeouts(false).await;
     let leader = cluster.leader().await;
     let follower = cluster.replica(3 - leader.id());
-    let acknowledged = || leader.parts.reports.now().last_quorum_acked.unwrap().into_inner();
+    let acknowledged = || leader.parts.metrics.now().last_quorum_acked.unwrap().into_inner();
     // Heartbeats and entries take different paths through openraft.
     for by_heartbeats in [true, false] {
         leader.raft.runtime_config().heartbeat(by_heartbeats);

@@ -46,7 +46,7 @@ fn identity(node: NodeId) -> Identity {
 /// The fetcher of node 2, which is not a member.
 fn fetcher(log: &Log, sources: Vec<(NodeId, SocketAddr)>) -> Fetcher {
     let (members, admission) = (BTreeMap::<NodeId, SocketAddr>::new(), Arc::<AdmissionControl>::default());
-    let peers = Arc::new(Peers::new(identity(2), members, admission, Reports::default()));
+    let peers = Arc::new(Peers::new(identity(2), members, admission, SharedMetrics::default()));
     Fetcher { log: log.clone(), peers, sources, is_repair: false }
 }
 

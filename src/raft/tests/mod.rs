@@ -3,7 +3,7 @@
 use super::base::errors::FirstFailure;
 use super::base::payload::StoredMeta;
 use super::base::published::Published;
-use super::base::types::{Reports, Vote};
+use super::base::types::{SharedMetrics, Vote};
 use super::base::views::Views;
 use super::leases::{Leases, Trust};
 use super::members::admission::AdmissionControl;
@@ -72,18 +72,18 @@ async fn open_log(
 fn parts_alone(log: &Log) -> Arc<Parts> {
     let (start, members) = (Start::default(), BTreeMap::<NodeId, SocketAddr>::new());
     let own = Identity { cluster: cluster_id(), node: Some(1), start, keys: None };
-    let (reports, admission) = (Reports::default(), Arc::<AdmissionControl>::default());
+    let (metrics, admission) = (SharedMetrics::default(), Arc::<AdmissionControl>::default());
     let published = Arc::new(Published::new(State::new()));
-    let trust = Trust::new(Duration::ZERO, None, reports.clone());
+    let trust = Trust::new(Duration::ZERO, None, metrics.clone());
     Arc::new(Parts {
         syncs: Arc::default(),
         retention: crate::members::retention::Retention::new(1),
         appended: tokio::sync::watch::Sender::new(0),
         own: 1,
         log: log.clone(),
-        peers: Arc::new(Peers::new(own, members, admission.clone(), reports.clone())),
+        peers: Arc::new(Peers::new(own, members, admission.clone(), metrics.clone())),
         admission,
-        reports,
+        metrics,
         leases: Leases::new(trust, published.clone(), None),
         disks: Arc::new(Disks::new(1, log.clone())),
         catching_up: Default::default(),

@@ -312,14 +312,14 @@ async fn copies_come_from_the_current_members_or_from_the_configured_nodes() {
     let leader = cluster.leader().await;
     let own = Identity { cluster: cluster_id(), node: Some(leader.id()), start: Start::default(), keys: None };
     let admission = Arc::<AdmissionControl>::default();
-    let reports = Reports::default();
-    let peers = Peers::new(own, cluster.addresses(), admission, reports.clone());
+    let metrics = SharedMetrics::default();
+    let peers = Peers::new(own, cluster.addresses(), admission, metrics.clone());
     let others = || peers.others().into_iter().map(|(node, _)| node).collect::<Vec<_>>();
     let configured: Vec<NodeId> = (1..=3).filter(|node| *node != leader.id()).collect();
     let (removed, stays) = (configured[0], configured[1]);
     assert_eq!(others(), configured);
 
-    reports.begin(leader.raft.metrics());
+    metrics.begin(leader.raft.metrics());
     assert_eq!(others(), configured);
     let address = ports::free_address();
     let joins = MemberChange::Add { address, name: String::new(), becomes: TargetRole::Learner };

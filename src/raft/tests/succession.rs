@@ -64,7 +64,7 @@ async fn a_voter_does_not_campaign_against_the_successor_for_which_it_has_voted(
     }
     cluster.stop(leader).await;
     let _ = tokio::time::timeout(3 * TIMING.election_max, watching).await;
-    assert!(voters.iter().all(|voter| voter.parts.reports.now().vote == successor));
+    assert!(voters.iter().all(|voter| voter.parts.metrics.now().vote == successor));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -123,7 +123,7 @@ fn unreachable(why: impl ToString) -> RPCError<Types> {
 impl Connection {
     /// The connection to the node's current address. A name may get another address at any time.
     fn link(&self, purpose: Purpose) -> Rpc<Link> {
-        let (peers, membership) = (&self.parts.peers, self.parts.reports.membership());
+        let (peers, membership) = (&self.parts.peers, self.parts.metrics.membership());
         let at = membership.get_node(&self.node).map_or(&self.at, |member| &member.address);
         match peers.address(self.node, at) {
             Some(address) => Ok(peers.link(self.node, address, purpose)),
@@ -295,7 +295,7 @@ impl Connection {
 
     /// The snapshot may be older than a new witness, which would then fetch all bodies.
     async fn tell_horizon(&self) -> Rpc<()> {
-        let state = self.parts.published.root();
+        let state = self.parts.published.state();
         if !state.is_witness(self.node) {
             return Ok(());
         }
