@@ -52,7 +52,7 @@ pub use keelfs_protocol::{
     Comparison, Events, FailureTolerance, Finding, Gap, Invalidation, Member, MemberChange, MemberChanged, NodeKind,
     ReplicaStatus, Roster, RosterEntry, ScrubStatus, TargetRole, TryError,
 };
-pub use leases::{LeaseCounts, Local};
+pub use leases::{LeaseCounts, LocalAnswer};
 pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{MemberError, member_name};
@@ -68,7 +68,8 @@ pub use stored::StoredTree;
 // Released names.
 #[doc(hidden)]
 pub use {
-    LeaseCounts as LeaseHolders, LogEnd as Remains, ReplicaFailure as Ending, TargetRole as Becomes,
+    LeaseCounts as LeaseHolders, LocalAnswer as Local, LogEnd as Remains, ReplicaFailure as Ending,
+    TargetRole as Becomes,
     keelfs_base::uptime::{Awake, since_boot},
     log_end as remains,
 };

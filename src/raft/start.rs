@@ -18,7 +18,7 @@ use super::repair::install::Installer;
 use super::repair::state::{self, Exports};
 use super::repair::{compare, dead_bodies, scrub};
 use super::replica::proposals::PROPOSED_BYTES_MAX;
-use super::replica::{Inner, Replica, hung_disk, succession};
+use super::replica::{Replica, ReplicaInner, hung_disk, succession};
 use super::storage::housekeeping::Housekeeping;
 use super::storage::machine::{Machine, Raft};
 use super::storage::store::Store;
@@ -140,7 +140,7 @@ impl Replica {
         spawn(&raft, &parts, move |raft, parts| succession::run(raft, parts, timing));
         spawn(&raft, &parts, hung_disk::run);
         tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));
-        let inner = Inner {
+        let inner = ReplicaInner {
             start,
             clock: Clock::default(),
             barrier: Default::default(),

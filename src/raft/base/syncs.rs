@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 pub const HUNG_TIME: Duration = Duration::from_secs(8);
 
 #[derive(Default)]
-pub struct Syncs(Mutex<State>);
+pub struct Syncs(Mutex<SyncStatus>);
 
 #[derive(Default)]
-struct State {
+struct SyncStatus {
     unsynced_bytes: usize,
     /// Since when appends wait, and none was completed.
     stalled_since: Option<Instant>,
@@ -19,15 +19,15 @@ struct State {
 
 impl Syncs {
     pub fn begin_append(&self, bytes: usize) {
-        let mut state = self.0.lock();
-        state.unsynced_bytes += bytes;
-        state.stalled_since.get_or_insert_with(Instant::now);
+        let mut status = self.0.lock();
+        status.unsynced_bytes += bytes;
+        status.stalled_since.get_or_insert_with(Instant::now);
     }
 
     pub fn end_append(&self, bytes: usize) {
-        let mut state = self.0.lock();
-        state.unsynced_bytes -= bytes;
-        state.stalled_since = (state.unsynced_bytes > 0).then(Instant::now);
+        let mut status = self.0.lock();
+        status.unsynced_bytes -= bytes;
+        status.stalled_since = (status.unsynced_bytes > 0).then(Instant::now);
     }
 
     pub fn unsynced_bytes(&self) -> usize {

@@ -35,7 +35,7 @@ use clients::{Clients, Touched};
 use holders::Holders;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::{LEASE_RENEW_AFTER, LEASE_TIME};
-use keelfs_fs::{LogIndex, Object, Sequence, SessionId, State as Tree};
+use keelfs_fs::{LogIndex, Object, Sequence, SessionId, State};
 use keelfs_log::EntryId;
 use keelfs_net::NodeId;
 use keelfs_protocol::Invalidation;
@@ -62,7 +62,7 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 pub struct Leases {
     pub trust: Trust,
     published: Arc<Published>,
-    state: Mutex<State>,
+    table: Mutex<LeaseTable>,
     /// Changes whenever somebody may have waited for it.
     changed: watch::Sender<()>,
     /// This node has readers and no lease.
@@ -74,7 +74,7 @@ pub struct Leases {
 }
 
 #[derive(Default)]
-struct State {
+struct LeaseTable {
     touches: Touches,
     clients: Clients,
     holders: Holders,
@@ -112,7 +112,7 @@ pub struct LeaseCounts {
 }
 
 /// An answer from this node's state.
-pub struct Local<T> {
+pub struct LocalAnswer<T> {
     pub value: T,
     /// A client with a lease may keep the answer until one of these objects is touched. `None`: it may not.
     pub dependencies: Option<Vec<Object>>,
@@ -120,9 +120,9 @@ pub struct Local<T> {
 
 impl Leases {
     pub fn new(trust: Trust, published: Arc<Published>, last: Option<EntryId>) -> Leases {
-        let state = Mutex::new(State { touches: Touches::after(last), ..State::default() });
+        let table = Mutex::new(LeaseTable { touches: Touches::after(last), ..LeaseTable::default() });
         let (changed, wanted, waiting, announcing) = Default::default();
-        Leases { trust, published, state, changed, wanted, waiting, announcing }
+        Leases { trust, published, table, changed, wanted, waiting, announcing }
     }
 
     fn note_change(&self) {
@@ -135,10 +135,10 @@ impl Leases {
     /// The log is about to write these entries.
     pub fn receive(&self, entries: &[Entry]) {
         {
-            let mut state = self.state.lock();
-            state.touches.receive(entries);
+            let mut table = self.table.lock();
+            table.touches.receive(entries);
             if self.published.state().format() >= CARRIED_REPORTS_FORMAT {
-                state.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
+                table.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
             }
         }
         self.examine();
@@ -146,19 +146,19 @@ impl Leases {
 
     /// The log ends with this entry. Other entries will get the later indexes.
     pub fn truncate(&self, last: Option<EntryId>) {
-        let mut state = self.state.lock();
-        state.touches.truncate(last);
-        state.clients.truncate(last.map_or(0, |id| id.index));
+        let mut table = self.table.lock();
+        table.touches.truncate(last);
+        table.clients.truncate(last.map_or(0, |id| id.index));
     }
 
     /// This node's state was replaced with a snapshot.
     pub fn replace(&self, last: EntryId) {
         {
-            let mut state = self.state.lock();
-            if state.touches.examined() < last.index {
-                state.clients.add(vec![Touched::anything(last.index)], Instant::now());
+            let mut table = self.table.lock();
+            if table.touches.examined() < last.index {
+                table.clients.add(vec![Touched::anything(last.index)], Instant::now());
             }
-            state.touches.replace(last);
+            table.touches.replace(last);
         }
         self.examine();
     }
@@ -166,9 +166,9 @@ impl Leases {
     /// Readers find a new state.
     pub fn apply(&self) {
         {
-            let mut state = self.state.lock();
-            state.touches.apply(self.published.applied().0);
-            if state.holders.nodes(Instant::now()).next().is_some() {
+            let mut table = self.table.lock();
+            table.touches.apply(self.published.applied().0);
+            if table.holders.nodes(Instant::now()).next().is_some() {
                 self.announcing.notify_one();
             }
         }
@@ -177,11 +177,11 @@ impl Leases {
 
     fn examine(&self) {
         {
-            let (mut state, now) = (self.state.lock(), Instant::now());
-            let found = state.touches.examine(&self.published.state());
-            state.clients.add(found, now);
+            let (mut table, now) = (self.table.lock(), Instant::now());
+            let found = table.touches.examine(&self.published.state());
+            table.clients.add(found, now);
             // Without clients, an entry is heard as soon as it arrives.
-            if state.touches.is_waiting() && state.clients.any(now) {
+            if table.touches.is_waiting() && table.clients.any(now) {
                 self.waiting.notify_one();
             }
         }
@@ -199,9 +199,9 @@ impl Leases {
 
     fn preview(&self) {
         loop {
-            let Some(mut preview) = self.state.lock().touches.preview(&self.published.state()) else { return };
+            let Some(mut preview) = self.table.lock().touches.preview(&self.published.state()) else { return };
             preview.apply();
-            self.state.lock().touches.advance(preview);
+            self.table.lock().touches.advance(preview);
             self.examine();
         }
     }
@@ -211,7 +211,7 @@ impl Leases {
     /// How far a leader may show committed entries to anybody, itself included. On other nodes, it is all that the
     /// leader has shown them.
     pub fn announce(&self, committed: u64) -> u64 {
-        self.state.lock().announce(committed, Instant::now())
+        self.table.lock().announce(committed, Instant::now())
     }
 
     /// The same for the commit index in a message to a follower.
@@ -221,15 +221,15 @@ impl Leases {
     /// entry.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
-        let mut state = self.state.lock();
-        let announced = state.announce(committed.index, Instant::now());
-        let is_known = announced >= committed.index || announced >= state.touches.term_began;
+        let mut table = self.table.lock();
+        let announced = table.announce(committed.index, Instant::now());
+        let is_known = announced >= committed.index || announced >= table.touches.term_began;
         is_known.then(|| LogId::new(committed.leader_id, announced))
     }
 
     /// A request lets this node apply the entries up to here, so it needs no announcement of them.
     pub fn note_told(&self, node: NodeId, index: u64) {
-        self.state.lock().tell(node, index);
+        self.table.lock().tell(node, index);
     }
 
     /// Wait until this entry may be applied. Returns the last one that may be.
@@ -248,9 +248,9 @@ impl Leases {
     /// Wait for an event, or until a lease ends.
     async fn next_end_or<T>(&self, event: impl Future<Output = T>) {
         let end = {
-            let (state, now) = (self.state.lock(), Instant::now());
-            let clients = state.clients.end().filter(|end| *end > now);
-            state.holders.ends(now).map(|(next, _)| next).into_iter().chain(clients).min()
+            let (table, now) = (self.table.lock(), Instant::now());
+            let clients = table.clients.end().filter(|end| *end > now);
+            table.holders.ends(now).map(|(next, _)| next).into_iter().chain(clients).min()
         };
         let _ = timeout_at(end.unwrap_or_else(|| Instant::now() + IDLE_TIME).into(), event).await;
     }
@@ -259,14 +259,14 @@ impl Leases {
     pub fn read_index(&self) -> Option<LogIndex> {
         self.is_enabled().then_some(())?;
         self.trust.leading()?;
-        Some(LogIndex(self.state.lock().announced).max(self.published.applied()))
+        Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
     }
 
     /// Another node reports what it has heard, and asks for a lease.
     pub fn lease(&self, node: NodeId, request: &LeaseRequest) -> LeaseAnswer {
         let arrived = Instant::now();
         let leading = self.trust.leading().filter(|_| self.is_enabled());
-        let answer = self.state.lock().lease((node, request.run), request, leading, arrived);
+        let answer = self.table.lock().lease((node, request.run), request, leading, arrived);
         self.announcing.notify_one();
         self.note_change();
         answer
@@ -275,7 +275,7 @@ impl Leases {
     /// The response of another node to an append contains this report.
     pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
-            self.state.lock().holders.hear((node, report.run), report.heard);
+            self.table.lock().holders.hear((node, report.run), report.heard);
             self.note_change();
         }
     }
@@ -285,9 +285,9 @@ impl Leases {
         let Some(leader) = self.trust.leader() else { return };
         self.trust.end(leader);
         if !bugs::is_enabled(Bug::TransferAtOnce) {
-            self.wait_until_end(|state| {
-                let nodes = state.holders.ends(Instant::now()).map(|(_, last)| last);
-                nodes.max(state.clients.end())
+            self.wait_until_end(|table| {
+                let nodes = table.holders.ends(Instant::now()).map(|(_, last)| last);
+                nodes.max(table.clients.end())
             })
             .await;
         }
@@ -295,11 +295,11 @@ impl Leases {
     }
 
     /// Wait until these leases have ended, or were handed back.
-    async fn wait_until_end(&self, end: impl Fn(&State) -> Option<Instant>) {
+    async fn wait_until_end(&self, end: impl Fn(&LeaseTable) -> Option<Instant>) {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
-            let end = end(&self.state.lock());
+            let end = end(&self.table.lock());
             let Some(end) = end.filter(|end| *end > Instant::now()) else { return };
             let _ = timeout_at(end.into(), changed.changed()).await;
         }
@@ -307,8 +307,8 @@ impl Leases {
 
     /// The nodes and the clients that have a lease of this node now.
     pub fn holders(&self) -> LeaseCounts {
-        let (state, now) = (self.state.lock(), Instant::now());
-        LeaseCounts { nodes: state.holders.nodes(now).count(), clients: state.clients.count(now) }
+        let (table, now) = (self.table.lock(), Instant::now());
+        LeaseCounts { nodes: table.holders.nodes(now).count(), clients: table.clients.count(now) }
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -322,20 +322,20 @@ impl Leases {
     pub async fn answer<T>(
         &self,
         deadline: Instant,
-        answer: impl Fn(&Arc<Tree>) -> (T, Option<Vec<Object>>),
-    ) -> Option<Local<T>> {
+        answer: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
+    ) -> Option<LocalAnswer<T>> {
         let (first, leads) = self.may_answer()?;
         loop {
-            let tree = self.published.state();
-            if tree.applied().0 < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
+            let state = self.published.state();
+            if state.applied().0 < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
                 self.published.wait(LogIndex(first), deadline).await.then_some(())?;
                 continue;
             }
-            let (value, dependencies) = answer(&tree);
+            let (value, dependencies) = answer(&state);
             let dependencies = dependencies?;
-            match self.may_keep(tree.applied().0, &dependencies, leads) {
-                Ok(true) => return Some(Local { value, dependencies: Some(dependencies) }),
-                Ok(false) => return Some(Local { value, dependencies: None }),
+            match self.may_keep(state.applied().0, &dependencies, leads) {
+                Ok(true) => return Some(LocalAnswer { value, dependencies: Some(dependencies) }),
+                Ok(false) => return Some(LocalAnswer { value, dependencies: None }),
                 Err(missing) => self.published.wait(LogIndex(missing), deadline).await.then_some(())?,
             }
         }
@@ -347,9 +347,9 @@ impl Leases {
             return None;
         }
         let leads = self.trust.leading().is_some();
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        state.last_read = Some(now);
-        match self.valid_lease(&state, now) {
+        let (mut table, now) = (self.table.lock(), Instant::now());
+        table.last_read = Some(now);
+        match self.valid_lease(&table, now) {
             _ if leads => Some((0, true)),
             Some(lease) => Some((lease.first, false)),
             None => {
@@ -360,20 +360,20 @@ impl Leases {
     }
 
     /// The lease of this node, unless it has ended.
-    fn valid_lease(&self, state: &State, now: Instant) -> Option<NodeLease> {
-        state.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
+    fn valid_lease(&self, table: &LeaseTable, now: Instant) -> Option<NodeLease> {
+        table.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
     }
 
     /// Whether clients may keep an answer from a state at `applied`: not if entries are missing there, which nobody can
     /// have seen yet. `Err`: the state is too old for an answer before this entry is applied.
     fn may_keep(&self, applied: u64, dependencies: &[Object], leads: bool) -> Result<bool, u64> {
-        let state = self.state.lock();
-        match state.touches.missing(applied, dependencies) {
+        let table = self.table.lock();
+        match table.touches.missing(applied, dependencies) {
             Err(()) => Err(0),
             Ok(None) => Ok(true),
             Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => Ok(true),
             Ok(Some(missing)) => {
-                let shown = if leads { state.announced } else { state.heard(Instant::now()).max(state.reported) };
+                let shown = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
                 match missing.min(shown) {
                     shown if shown > applied => Err(shown),
                     _ => Ok(false),
@@ -388,8 +388,8 @@ impl Leases {
     pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
         let (arrived, none) = (Instant::now(), (Invalidation { through: 0, objects: None }, Duration::ZERO));
         match dropped {
-            Some(dropped) => self.state.lock().clients.drop_through(client, dropped, arrived),
-            None => self.state.lock().clients.remove(client),
+            Some(dropped) => self.table.lock().clients.drop_through(client, dropped, arrived),
+            None => self.table.lock().clients.remove(client),
         }
         self.note_change();
         if dropped.is_none() {
@@ -401,15 +401,15 @@ impl Leases {
             let now = Instant::now();
             let end = self.may_answer().and_then(|_| self.own_end());
             {
-                let mut state = self.state.lock();
-                match end.filter(|_| !state.is_stopping) {
-                    Some(end) if now >= renewal || !state.clients.is_up_to_date(client, now) => {
+                let mut table = self.table.lock();
+                match end.filter(|_| !table.is_stopping) {
+                    Some(end) if now >= renewal || !table.clients.is_up_to_date(client, now) => {
                         let until = end.min(now + LEASE_TIME);
-                        let received = state.received();
-                        let invalidation = state.clients.extend(client, received, until, now);
+                        let received = table.received();
+                        let invalidation = table.clients.extend(client, received, until, now);
                         return (invalidation, until.saturating_duration_since(arrived));
                     }
-                    None if now >= renewal || state.is_stopping => return none,
+                    None if now >= renewal || table.is_stopping => return none,
                     _ => {}
                 }
             }
@@ -419,25 +419,25 @@ impl Leases {
 
     /// A client keeps nothing that the commands of its session touch, from this one on, as long as this lease lasts.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
-        self.state.lock().clients.name_session(client, (session, first));
+        self.table.lock().clients.name_session(client, (session, first));
     }
 
     /// When the lease of this node ends.
     fn own_end(&self) -> Option<Instant> {
         let leading = self.trust.leading().map(|leading| leading.until);
-        leading.or_else(|| self.state.lock().lease.map(|lease| lease.until)).filter(|end| *end > Instant::now())
+        leading.or_else(|| self.table.lock().lease.map(|lease| lease.until)).filter(|end| *end > Instant::now())
     }
 
     /// This node is about to stop: its clients drop what they keep. Returns when they have, or when their leases have
     /// ended.
     pub async fn end_clients(&self) {
-        self.state.lock().is_stopping = true;
+        self.table.lock().is_stopping = true;
         self.note_change();
-        self.wait_until_end(|state| state.clients.end()).await;
+        self.wait_until_end(|table| table.clients.end()).await;
     }
 }
 
-impl State {
+impl LeaseTable {
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
         let own = if self.clients.any(now) { self.heard(now) } else { committed };
         let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {

@@ -1,7 +1,7 @@
 //! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader
 //! tells such nodes at once that entries are committed, because their readers wait for that.
 
-use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Leases, NodeLease, State};
+use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LeaseTable, Leases, NodeLease};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
 use crate::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 impl Leases {
     /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
     pub async fn hold(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
-        self.state.lock().run = run;
+        self.table.lock().run = run;
         loop {
             let mut changed = self.changed.subscribe();
             match self.to_report(own) {
@@ -53,7 +53,7 @@ impl Leases {
 
     /// Whether another node has given this one a lease that has not ended.
     pub(crate) fn holds_lease(&self) -> bool {
-        self.state.lock().lease.is_some_and(|lease| lease.until > Instant::now())
+        self.table.lock().lease.is_some_and(|lease| lease.until > Instant::now())
     }
 
     /// As leader, tell the nodes with a lease how far they may apply. The others learn it with the next request.
@@ -72,55 +72,55 @@ impl Leases {
     fn to_report(&self, own: NodeId) -> Result<(LeaderId, LeaseRequest), Duration> {
         let leader = self.trust.leader().filter(|leader| leader.node_id != own && self.is_enabled());
         let leader = leader.ok_or(LEASE_RENEW_AFTER)?;
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        let is_read = state.last_read.is_some_and(|last| now < last + IDLE_TIME) && !state.is_stopping;
-        if !is_read && !state.clients.any(now) {
-            state.lease.take().ok_or(IDLE_TIME)?;
-            let request = LeaseRequest { run: state.run, term: leader.term, heard: 0, ends: true };
+        let (mut table, now) = (self.table.lock(), Instant::now());
+        let is_read = table.last_read.is_some_and(|last| now < last + IDLE_TIME) && !table.is_stopping;
+        if !is_read && !table.clients.any(now) {
+            table.lease.take().ok_or(IDLE_TIME)?;
+            let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
             // It may arrive late, and must not end the next lease.
-            state.run = state.run.wrapping_add(1 << 32);
+            table.run = table.run.wrapping_add(1 << 32);
             return Ok((leader, request));
         }
-        let heard = match state.touches.received {
-            Some(received) if received.term == leader.term => state.heard(now),
+        let heard = match table.touches.received {
+            Some(received) if received.term == leader.term => table.heard(now),
             _ => 0,
         };
         let renewal =
-            state.lease.filter(|lease| lease.term == leader.term).map(|lease| lease.since + LEASE_RENEW_AFTER);
-        let due = if heard > state.confirmed { renewal.min(state.report_by) } else { renewal };
+            table.lease.filter(|lease| lease.term == leader.term).map(|lease| lease.since + LEASE_RENEW_AFTER);
+        let due = if heard > table.confirmed { renewal.min(table.report_by) } else { renewal };
         match due.filter(|due| now < *due) {
             Some(due) => Err(due - now),
-            None => Ok((leader, state.report(leader.term, heard))),
+            None => Ok((leader, table.report(leader.term, heard))),
         }
     }
 
     /// What the response to an append reports, in place of a request of its own. If the response is lost, changes wait
     /// for the next renewal of the lease.
     pub fn carried_report(&self) -> Option<LeaseRequest> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        state.report_by.take();
-        let term = state.lease?.term;
-        if state.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
+        let (mut table, now) = (self.table.lock(), Instant::now());
+        table.report_by.take();
+        let term = table.lease?.term;
+        if table.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
             return None;
         }
-        state.confirmed = state.heard(now);
-        let heard = state.confirmed;
-        Some(state.report(term, heard))
+        table.confirmed = table.heard(now);
+        let heard = table.confirmed;
+        Some(table.report(term, heard))
     }
 
     /// The leader has answered a request that was sent at this time, or has not. Returns whether it gives a lease.
     fn take(&self, request: &LeaseRequest, answer: Option<LeaseAnswer>, sent: Instant) -> bool {
         let Some(answer) = answer else { return false };
         let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - CLOCK_RATE_MARGIN);
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        state.confirmed = request.heard;
+        let (mut table, now) = (self.table.lock(), Instant::now());
+        table.confirmed = request.heard;
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
         if is_given {
-            let held = self.valid_lease(&state, now).filter(|lease| lease.term == request.term);
+            let held = self.valid_lease(&table, now).filter(|lease| lease.term == request.term);
             let first = held.map_or(answer.first, |lease| lease.first);
-            state.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
+            table.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
         }
-        drop(state);
+        drop(table);
         self.note_change();
         is_given
     }
@@ -128,19 +128,19 @@ impl Leases {
     /// The last entry that may be applied, and the nodes with a lease that do not know it yet.
     fn to_announce(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
         let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
-        let mut state = self.state.lock();
-        let announced = state.announced;
+        let mut table = self.table.lock();
+        let announced = table.announced;
         // Only the entries of this term have the leader's id.
-        if state.touches.received?.term != leader.term || announced < state.touches.term_began {
+        if table.touches.received?.term != leader.term || announced < table.touches.term_began {
             return None;
         }
-        let mut nodes: Vec<_> = state.holders.nodes(Instant::now()).collect();
-        nodes.retain(|node| state.tell(*node, announced));
+        let mut nodes: Vec<_> = table.holders.nodes(Instant::now()).collect();
+        nodes.retain(|node| table.tell(*node, announced));
         Some((LogId::new(leader, announced), nodes))
     }
 }
 
-impl State {
+impl LeaseTable {
     /// A report that is about to be sent. From now on, answers wait for these entries.
     fn report(&mut self, term: u64, heard: u64) -> LeaseRequest {
         self.reported = self.reported.max(heard);

@@ -16,7 +16,7 @@ fn id(term: u64, index: u64) -> LogId {
 }
 
 fn leases() -> Leases {
-    Leases::new(Trust::new(LEASE_TIME, None, Default::default()), Arc::new(Published::new(Tree::new())), None)
+    Leases::new(Trust::new(LEASE_TIME, None, Default::default()), Arc::new(Published::new(State::new())), None)
 }
 
 /// A client gets its lease while the log still ends with uncommitted entries of an earlier leader.
@@ -24,14 +24,14 @@ fn leases() -> Leases {
 fn a_client_hears_of_entries_that_replace_truncated_ones() {
     let (leases, now) = (leases(), Instant::now());
     leases.receive(&[6, 7, 8].map(|index| Entry::new_blank(id(4, index))));
-    let first = leases.state.lock().clients.extend(9, 8, now + LEASE_TIME, now);
+    let first = leases.table.lock().clients.extend(9, 8, now + LEASE_TIME, now);
     leases.truncate(Some(EntryId { term: 4, node: 4, index: 6 }));
     leases.receive(&[7, 8].map(|index| Entry::new_blank(id(5, index))));
-    let mut state = leases.state.lock();
-    state.clients.add(vec![Touched::anything(8)], now);
-    state.clients.drop_through(9, first.through, now);
-    assert_eq!(state.heard(now), 7);
-    assert_eq!(state.clients.extend(9, 8, now + LEASE_TIME, now), Invalidation { through: 8, objects: None });
+    let mut table = leases.table.lock();
+    table.clients.add(vec![Touched::anything(8)], now);
+    table.clients.drop_through(9, first.through, now);
+    assert_eq!(table.heard(now), 7);
+    assert_eq!(table.clients.extend(9, 8, now + LEASE_TIME, now), Invalidation { through: 8, objects: None });
 }
 
 /// A client of this node has a lease of an earlier term, and has dropped only what entries up to 7 touch.
@@ -40,13 +40,13 @@ fn an_announcement_never_names_an_entry_of_another_term() {
     let leases = leases();
     leases.receive(&[Entry::new_blank(id(4, 6)), Entry::new_blank(id(4, 7)), Entry::new_blank(id(4, 8))]);
     let now = Instant::now();
-    leases.state.lock().clients.extend(9, 7, now + LEASE_TIME, now);
-    leases.state.lock().clients.add(vec![Touched::anything(8)], now);
+    leases.table.lock().clients.extend(9, 7, now + LEASE_TIME, now);
+    leases.table.lock().clients.add(vec![Touched::anything(8)], now);
     leases.receive(&[Entry::new_blank(id(5, 9)), Entry::new_blank(id(5, 10))]);
     assert_eq!(leases.announce(10), 7);
     assert_eq!(leases.announced_id(Some(id(5, 10))), None);
-    leases.state.lock().clients.extend(9, 10, now + LEASE_TIME, now);
-    leases.state.lock().clients.drop_through(9, 9, now);
+    leases.table.lock().clients.extend(9, 10, now + LEASE_TIME, now);
+    leases.table.lock().clients.drop_through(9, 9, now);
     assert_eq!(leases.announced_id(Some(id(5, 10))), Some(id(5, 10)));
 }
 
@@ -73,13 +73,13 @@ const SESSION: SessionId = SessionId(1);
 /// A node whose client has a lease, and a leader that has applied every entry that it sends.
 struct Follower {
     leases: Leases,
-    leader: Tree,
+    leader: State,
     term: u64,
 }
 
 impl Follower {
     fn new() -> Follower {
-        let mut node = Follower { leases: leases(), leader: Tree::new(), term: 1 };
+        let mut node = Follower { leases: leases(), leader: State::new(), term: 1 };
         node.receive(SessionId(0), Command::OpenSession { label: "test".into() });
         node.apply();
         node
@@ -103,16 +103,16 @@ impl Follower {
     fn apply(&mut self) {
         self.leases.published.publish(&self.leader, &[]);
         self.leases.apply();
-        let (mut state, now) = (self.leases.state.lock(), Instant::now());
-        state.clients.remove(CLIENT);
-        state.clients.extend(CLIENT, self.last(), now + LEASE_TIME, now);
+        let (mut table, now) = (self.leases.table.lock(), Instant::now());
+        table.clients.remove(CLIENT);
+        table.clients.extend(CLIENT, self.last(), now + LEASE_TIME, now);
     }
 
     /// One round trip to the client.
     fn invalidation(&self) -> Invalidation {
         self.leases.preview();
         let now = Instant::now();
-        self.leases.state.lock().clients.extend(CLIENT, self.last(), now + LEASE_TIME, now)
+        self.leases.table.lock().clients.extend(CLIENT, self.last(), now + LEASE_TIME, now)
     }
 
     /// Files that are due to expire. The first one is inode 2.
@@ -134,7 +134,7 @@ impl Follower {
 
     /// The last entry that an answer with this dependency lacks.
     fn missing(&self, object: Object) -> Option<u64> {
-        self.leases.state.lock().touches.missing(self.leases.published.applied().0, &[object]).unwrap()
+        self.leases.table.lock().touches.missing(self.leases.published.applied().0, &[object]).unwrap()
     }
 }
 
@@ -155,10 +155,10 @@ fn a_thousand_expiries_are_heard_in_one_round_trip() {
     let Invalidation { through, objects } = node.invalidation();
     assert_eq!(through, node.last());
     assert!(objects.is_some_and(|objects| (2..1002).all(|ino| objects.contains(&named(ino)))));
-    let mut state = node.leases.state.lock();
-    assert!(state.heard(Instant::now()) < through, "not before the client has dropped them");
-    state.clients.drop_through(CLIENT, through, Instant::now());
-    assert_eq!(state.heard(Instant::now()), through);
+    let mut table = node.leases.table.lock();
+    assert!(table.heard(Instant::now()) < through, "not before the client has dropped them");
+    table.clients.drop_through(CLIENT, through, Instant::now());
+    assert_eq!(table.heard(Instant::now()), through);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_state_after_truncated_entries_is_not_used() {
         let common = node.leader.clone();
         node.link(2, 70);
         node.expire(2);
-        let mut preview = node.leases.state.lock().touches.preview(&node.leases.published.state()).unwrap();
+        let mut preview = node.leases.table.lock().touches.preview(&node.leases.published.state()).unwrap();
         preview.apply();
         if !is_in_progress {
             node.leases.preview();
@@ -199,7 +199,7 @@ fn a_state_after_truncated_entries_is_not_used() {
         node.leases.truncate(Some(entry_id(id(1, node.last()))));
         node.link(2, 71);
         node.expire(2);
-        node.leases.state.lock().touches.advance(preview);
+        node.leases.table.lock().touches.advance(preview);
         node.leases.preview();
         assert_eq!((node.missing(named(70)), node.missing(named(71))), (None, Some(node.last())));
     }
@@ -226,11 +226,11 @@ fn a_client_is_not_told_about_its_own_commands_after_the_one_that_it_has_named()
     node.receive(SessionId(0), Command::OpenSession { label: "other".into() });
     let other = SessionId(node.last());
     node.apply();
-    let heard = |node: &Follower| node.leases.state.lock().heard(Instant::now());
+    let heard = |node: &Follower| node.leases.table.lock().heard(Instant::now());
     let tell = |node: &Follower| {
         let through = node.invalidation().through;
         assert!(heard(node) < through);
-        node.leases.state.lock().clients.drop_through(CLIENT, through, Instant::now());
+        node.leases.table.lock().clients.drop_through(CLIENT, through, Instant::now());
     };
     node.leases.name_session(CLIENT, SESSION, Sequence(node.last() + 2));
     node.link(2, 70);
@@ -243,7 +243,7 @@ fn a_client_is_not_told_about_its_own_commands_after_the_one_that_it_has_named()
     let through = node.invalidation().through;
     node.link(2, 73);
     assert_eq!(heard(&node), through - 1, "not past the command of another client");
-    node.leases.state.lock().clients.drop_through(CLIENT, through, Instant::now());
+    node.leases.table.lock().clients.drop_through(CLIENT, through, Instant::now());
     assert_eq!(heard(&node), node.last());
 
     node.receive(other, Command::Link { ino: Ino(2), parent: Ino::ROOT, name: name(74) });

@@ -36,26 +36,26 @@ const WALL_CLOCK_GRAIN: Duration = Duration::from_secs(1);
 const JUMP: Duration = Duration::from_millis(100);
 /// A cluster time, and when this node saw it.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct SeenStamp {
     term: u64,
     cluster: ClusterTime,
-    at: At,
+    at: SeenAt,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum At {
+enum SeenAt {
     /// By the steady clock, in this process.
-    Here(Instant),
+    Monotonic(Instant),
     /// By the wall clock, before.
     Wall(Duration),
 }
 
-impl Seen {
+impl SeenStamp {
     /// Where cluster time would be now if it had gone on.
     fn now(self) -> ClusterTime {
         let passed = match self.at {
-            At::Here(at) => at.elapsed(),
-            At::Wall(at) => since_1970().saturating_sub(at).saturating_sub(WALL_CLOCK_GRAIN),
+            SeenAt::Monotonic(at) => at.elapsed(),
+            SeenAt::Wall(at) => since_1970().saturating_sub(at).saturating_sub(WALL_CLOCK_GRAIN),
         };
         ClusterTime(self.cluster.0.saturating_add(passed.as_nanos() as u64))
     }
@@ -75,7 +75,7 @@ pub struct Downtime {
     published: Arc<Published>,
     /// The last entry in the log when this process started. Up to it, entries are applied long after they were stamped.
     old: u64,
-    seen: Mutex<Option<Seen>>,
+    seen: Mutex<Option<SeenStamp>>,
     /// The last record, and the offset between wall clock and steady clock at that time.
     noted: Mutex<Option<(ClockRecord, Duration)>>,
     begin: Instant,
@@ -85,7 +85,7 @@ impl Downtime {
     /// Must be made before Raft applies anything.
     pub fn new(log: Log, published: Arc<Published>) -> Downtime {
         let noted = log.note().and_then(|note| payload::decode_formatted::<ClockRecord>("clock", &note).ok());
-        let seen = noted.map(|ClockRecord { term, cluster, wall }| Seen { term, cluster, at: At::Wall(wall) });
+        let seen = noted.map(|ClockRecord { term, cluster, wall }| SeenStamp { term, cluster, at: SeenAt::Wall(wall) });
         let old = log.state().last.map_or(0, |last| last.index);
         Downtime { log, published, old, seen: Mutex::new(seen), noted: Mutex::default(), begin: Instant::now() }
     }
@@ -110,7 +110,7 @@ impl Downtime {
     /// change of the wall clock, the previous record of this term would be wrong.
     fn look(&self, term: u64) -> Option<(ClockRecord, bool)> {
         let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.old)?;
-        *self.seen.lock() = Some(Seen { term, cluster: stamp.cluster, at: At::Here(stamp.at) });
+        *self.seen.lock() = Some(SeenStamp { term, cluster: stamp.cluster, at: SeenAt::Monotonic(stamp.at) });
         let wall = since_1970();
         let noted = ClockRecord { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
         let ahead = wall.saturating_sub(self.begin.elapsed());
@@ -127,12 +127,12 @@ impl Downtime {
 
     /// The cluster time now, if it had not stopped since the last stamp, which is of `term`. `None`: unknown here.
     pub fn time_now(&self, term: u64) -> Option<ClusterTime> {
-        self.seen.lock().filter(|seen| seen.term == term).map(Seen::now)
+        self.seen.lock().filter(|seen| seen.term == term).map(SeenStamp::now)
     }
 
     /// Whether this process has seen the last stamp recently.
     pub fn has_just_seen(&self, term: u64) -> bool {
-        let is_recent = |seen: &Seen| matches!(seen.at, At::Here(at) if at.elapsed() < DOWNTIME_MIN);
+        let is_recent = |seen: &SeenStamp| matches!(seen.at, SeenAt::Monotonic(at) if at.elapsed() < DOWNTIME_MIN);
         self.seen.lock().is_some_and(|seen| seen.term == term && is_recent(&seen))
     }
 }

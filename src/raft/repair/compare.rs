@@ -37,7 +37,7 @@ enum Verdict {
     /// Some hashes differ, and no majority agrees.
     Undecided,
     /// A majority has this other hash.
-    Fence(u128),
+    Diverged(u128),
 }
 
 /// Compare this node's state again and again. The result of the last comparison is `last`.
@@ -53,7 +53,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, last: Arc<Mutex<Comparison>>) {
         if is_due && applied.0 > 0 {
             before = Some((applied, Instant::now()));
             if let Some(why) = compare(&parts, &last, applied).await {
-                return fence(&raft, &parts, why).await;
+                return stop_diverged(&raft, &parts, why).await;
             }
         }
     }
@@ -84,7 +84,7 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
             );
             None
         }
-        Verdict::Fence(other) => Some(format!(
+        Verdict::Diverged(other) => Some(format!(
             "the state of node {node} after entry {} ({own:032x}) differs from that of a majority ({}): it has diverged and \
              serves nothing more",
             index.0,
@@ -94,7 +94,7 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
 }
 
 /// After the report nothing more is served. Then leave Raft.
-async fn fence(raft: &Raft, parts: &Parts, why: String) {
+async fn stop_diverged(raft: &Raft, parts: &Parts, why: String) {
     tracing::error!("{why}");
     parts.failure.report(ReplicaFailure::Diverged(why));
     if let Err(e) = raft.shutdown().await {
@@ -106,7 +106,7 @@ fn decide(own: u128, hashes: &BTreeMap<NodeId, u128>, voters: &Voters) -> Verdic
     let have_majority = |hash: u128| voters.have_majority(|node| hashes.get(&node) == Some(&hash));
     let other = hashes.values().copied().find(|hash| *hash != own && have_majority(*hash));
     match other {
-        Some(hash) => Verdict::Fence(hash),
+        Some(hash) => Verdict::Diverged(hash),
         None if hashes.values().all(|hash| *hash == own) || have_majority(own) => Verdict::Continue,
         None => Verdict::Undecided,
     }
@@ -122,18 +122,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_majority_of_all_voters_can_fence_a_node() {
+    fn only_a_majority_of_all_voters_can_show_that_a_node_has_diverged() {
         let decided = |own: u128, hashes: &[(NodeId, u128)], voters: NodeId| {
             decide(own, &hashes.iter().copied().collect(), &Voters::from([(1..=voters).collect()]))
         };
         assert_eq!(decided(7, &[(1, 7), (2, 7), (3, 7)], 5), Verdict::Continue);
         assert_eq!(decided(7, &[(1, 7)], 5), Verdict::Continue, "no other node responds");
-        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Verdict::Fence(8));
+        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Verdict::Diverged(8));
         assert_eq!(decided(8, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Verdict::Continue);
         assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8)], 5), Verdict::Undecided, "two of five are no majority");
         assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 9), (4, 9), (5, 8)], 5), Verdict::Undecided);
         assert_eq!(decided(7, &[(1, 7), (2, 8)], 2), Verdict::Undecided);
         // A learner has no vote, and can be wrong.
-        assert_eq!(decided(7, &[(1, 8), (2, 8), (3, 7)], 3), Verdict::Fence(8));
+        assert_eq!(decided(7, &[(1, 8), (2, 8), (3, 7)], 3), Verdict::Diverged(8));
     }
 }

@@ -5,7 +5,7 @@
 
 use super::Replica;
 use crate::base::types::{LogId, Membership, Payload, Types};
-use crate::members::changes::{Changes, MemberError, MembershipView, Step};
+use crate::members::changes::{Changes, MemberError, MembershipStep, MembershipView};
 use crate::members::changes::{member_name, why_not};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -44,7 +44,7 @@ impl Replica {
                 MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
                 MemberChange::Promote { node } => {
                     view.may_promote(node)?;
-                    self.make_step(&view, Step::Promote { node, instead: None }).await?;
+                    self.make_step(&view, MembershipStep::Promote { node, instead: None }).await?;
                     Ok(MemberChanged::Promoted(node))
                 }
                 MemberChange::Remove { node } => self.remove(&view, node, BTreeSet::new()).await,
@@ -148,16 +148,18 @@ impl Replica {
         }
         let view = self.fresh_view().await?;
         let Some(step) = view.due() else { return Ok(false) };
-        if let Step::Promote { instead: Some(old), .. } = step
+        if let MembershipStep::Promote { instead: Some(old), .. } = step
             && old == view.own
             && self.transfer_to_successor().await.is_some()
         {
             return Ok(false);
         }
         match step {
-            Step::Finish => tracing::info!("finishing a change of the membership"),
-            Step::Promote { node, instead: None } => tracing::info!("node {node} has caught up and becomes a voter"),
-            Step::Promote { node, instead: Some(old) } => {
+            MembershipStep::Finish => tracing::info!("finishing a change of the membership"),
+            MembershipStep::Promote { node, instead: None } => {
+                tracing::info!("node {node} has caught up and becomes a voter")
+            }
+            MembershipStep::Promote { node, instead: Some(old) } => {
                 tracing::info!("node {node} has caught up and replaces node {old}")
             }
         }
@@ -165,14 +167,16 @@ impl Replica {
         Ok(true)
     }
 
-    async fn make_step(&self, view: &MembershipView, step: Step) -> Result<(), MemberError> {
+    async fn make_step(&self, view: &MembershipView, step: MembershipStep) -> Result<(), MemberError> {
         match step {
-            Step::Finish => self.change(view, finish()).await,
+            MembershipStep::Finish => self.change(view, finish()).await,
             // A learner has no vote to pass on. The next step promotes the new node.
-            Step::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
+            MembershipStep::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
                 self.change(view, ChangeMembers::RemoveNodes(BTreeSet::from([old]))).await
             }
-            Step::Promote { node, instead } => self.change_voters(view, view.voters_with(node, instead)).await,
+            MembershipStep::Promote { node, instead } => {
+                self.change_voters(view, view.voters_with(node, instead)).await
+            }
         }
     }
 
@@ -318,7 +322,7 @@ mod tests {
 
         // Node 2 does not run, so the cluster would stop.
         let view = committed().await;
-        let promotion = replica.make_step(&view, Step::Promote { node: 2, instead: None });
+        let promotion = replica.make_step(&view, MembershipStep::Promote { node: 2, instead: None });
         let refused = tokio::time::timeout(Duration::from_secs(60), promotion).await;
         assert!(matches!(&refused, Ok(Err(MemberError::Refused(_)))), "{refused:?}");
         replica.shutdown().await;

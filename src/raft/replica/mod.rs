@@ -56,17 +56,17 @@ const TRANSFER_TIME: Duration = Duration::from_secs(3);
 
 /// One node's replica of the file system: its Raft, its log, and its published state. Clones are the same replica.
 #[derive(Clone)]
-pub struct Replica(pub(super) Arc<Inner>);
+pub struct Replica(pub(super) Arc<ReplicaInner>);
 
 impl Deref for Replica {
-    type Target = Inner;
+    type Target = ReplicaInner;
 
-    fn deref(&self) -> &Inner {
+    fn deref(&self) -> &ReplicaInner {
         &self.0
     }
 }
 
-pub struct Inner {
+pub struct ReplicaInner {
     pub(super) start: Start,
     pub(super) raft: Raft,
     pub(super) parts: Arc<Parts>,

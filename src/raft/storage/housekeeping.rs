@@ -66,9 +66,9 @@ pub struct Housekeeping {
 }
 
 /// What was done last, and when.
-struct Done {
+struct LastRounds {
     purged: u64,
-    reclaimed: Reclaimed,
+    reclaimed: LastReclaim,
     snapshot_at: Instant,
     /// Since when a snapshot has waited for this node's slot.
     due_since: Option<Instant>,
@@ -81,13 +81,13 @@ struct Done {
     grown: (Instant, u64),
 }
 
-impl Done {
+impl LastRounds {
     fn have_writes_paused(&self) -> bool {
         self.grown.0.elapsed() >= PAUSE_TIME
     }
 }
 
-struct Reclaimed {
+struct LastReclaim {
     at: Instant,
     applied: LogIndex,
     first_needed: LogIndex,
@@ -118,8 +118,8 @@ impl Housekeeping {
     pub async fn run(self) {
         let (at, applied) = (Instant::now(), self.parts.published.applied());
         let reclaimed =
-            Reclaimed { at, applied, first_needed: LogIndex(0), took: Duration::ZERO, more: false, protected: false };
-        let mut done = Done {
+            LastReclaim { at, applied, first_needed: LogIndex(0), took: Duration::ZERO, more: false, protected: false };
+        let mut last = LastRounds {
             purged: 0,
             reclaimed,
             snapshot_at: at,
@@ -131,7 +131,7 @@ impl Housekeeping {
         };
         let looks = async {
             loop {
-                self.look(&mut done).await;
+                self.look(&mut last).await;
                 until_next(INTERVAL).await;
             }
         };
@@ -160,10 +160,10 @@ impl Housekeeping {
         }
     }
 
-    async fn look(&self, done: &mut Done) {
-        self.note_shortage(done);
-        if self.parts.log.bytes_since(done.grown.1) >= PAUSE_BYTES {
-            done.grown = (Instant::now(), self.parts.published.applied().0);
+    async fn look(&self, last: &mut LastRounds) {
+        self.note_shortage(last);
+        if self.parts.log.bytes_since(last.grown.1) >= PAUSE_BYTES {
+            last.grown = (Instant::now(), self.parts.published.applied().0);
         }
         self.parts.disks.note_witnesses(self.parts.witnesses());
         self.note_lags();
@@ -171,25 +171,25 @@ impl Housekeeping {
         self.parts.views.end_idle();
         let metrics = self.parts.metrics.now();
         let (snapshot, purged) = (metrics.snapshot.map_or(0, |id| id.index), metrics.purged.map_or(0, |id| id.index));
-        if self.snapshot_is_due(snapshot, done) || self.leads_with_stale_snapshot(snapshot, done) {
-            done.snapshot_at = Instant::now();
+        if self.snapshot_is_due(snapshot, last) || self.leads_with_stale_snapshot(snapshot, last) {
+            last.snapshot_at = Instant::now();
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
             let _ = self.raft.trigger().snapshot().await;
         }
-        let upto = self.purge_point(snapshot, done.short);
+        let upto = self.purge_point(snapshot, last.short);
         if upto > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
         }
-        if purged > done.purged || self.reclaim_is_due(done) {
-            done.purged = purged;
-            self.reclaim(done).await;
+        if purged > last.purged || self.reclaim_is_due(last) {
+            last.purged = purged;
+            self.reclaim(last).await;
         }
     }
 
-    fn note_shortage(&self, done: &mut Done) {
+    fn note_shortage(&self, last: &mut LastRounds) {
         let full = self.parts.disks.is_full();
         let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
-        match (done.full, full) {
+        match (last.full, full) {
             (false, true) if is_witness => {
                 tracing::error!("storage full: this witness accepts no more data; see `keelfs status`")
             }
@@ -200,7 +200,7 @@ impl Housekeeping {
             (true, false) => tracing::info!("there is space on the disk again"),
             _ => {}
         }
-        (done.full, done.short) = (full, self.parts.disks.is_nearly_full());
+        (last.full, last.short) = (full, self.parts.disks.is_nearly_full());
     }
 
     /// Only a leader knows them. Members that are silent or full do not catch up.
@@ -232,45 +232,45 @@ impl Housekeeping {
 
     /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be space
     /// for them, and they must not be most of what is written.
-    fn snapshot_is_due(&self, snapshot: u64, done: &mut Done) -> bool {
+    fn snapshot_is_due(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let since = self.parts.log.bytes_since(snapshot);
-        if !done.short {
+        if !last.short {
             let state = self.parts.published.state();
             let (schedule, entries) = (self.schedule(&state), state.applied().0.saturating_sub(snapshot));
             let are_many = entries >= SNAPSHOT_AFTER_ENTRIES.max(schedule.inodes / INODES_PER_ENTRY);
-            if !are_many && !self.is_worth_a_snapshot(since, done) {
-                done.due_since = None;
+            if !are_many && !self.is_worth_a_snapshot(since, last) {
+                last.due_since = None;
                 return false;
             }
-            let waited = done.due_since.get_or_insert_with(Instant::now).elapsed();
+            let waited = last.due_since.get_or_insert_with(Instant::now).elapsed();
             return schedule.may_begin(state.cluster_time(), waited);
         }
         let (free, needed) = self.parts.log.space_for_snapshot();
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
-        let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= FULL_RAFT_SNAPSHOT_INTERVAL;
+        let overdue = last.full && since > 0 && last.snapshot_at.elapsed() >= FULL_RAFT_SNAPSHOT_INTERVAL;
         (since >= enough || overdue) && free >= needed
     }
 
-    fn is_worth_a_snapshot(&self, log_bytes: u64, done: &Done) -> bool {
+    fn is_worth_a_snapshot(&self, log_bytes: u64, last: &LastRounds) -> bool {
         let is_long = log_bytes >= self.tuning.snapshot_after_bytes
-            || (log_bytes >= PAUSE_SNAPSHOT_AFTER_BYTES && done.have_writes_paused());
+            || (log_bytes >= PAUSE_SNAPSHOT_AFTER_BYTES && last.have_writes_paused());
         is_long && log_bytes >= LOG_PER_SNAPSHOT * self.parts.log.space_for_snapshot().1
     }
 
     /// The receiver of a snapshot fetches the bodies from the members that the snapshot names. All of them may have left,
     /// so a leader needs a snapshot that names itself.
-    fn leads_with_stale_snapshot(&self, snapshot: u64, done: &mut Done) -> bool {
+    fn leads_with_stale_snapshot(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let (Parts { own, log, published, metrics, .. }, address) = (&*self.parts, |it: &Member| it.address.clone());
         let metrics = metrics.now();
         let changed = metrics.membership_config.log_id().map_or(0, |id| id.index);
         let is_after_snapshot = (snapshot + 1..=published.applied().0).contains(&changed);
-        if !metrics.state.is_leader() || !is_after_snapshot || done.agreeing == Some((snapshot, changed)) {
+        if !metrics.state.is_leader() || !is_after_snapshot || last.agreeing == Some((snapshot, changed)) {
             return false;
         }
         let (stored, (free, needed)) = compute(|| (newest(log), log.space_for_snapshot()));
         let Some(meta) = stored.ok().flatten().and_then(|meta| meta.snapshot_meta().ok()) else { return false };
         let [then, now] = [&meta.last_membership, &*metrics.membership_config].map(|it| it.get_node(own).map(address));
-        done.agreeing = (then == now).then_some((snapshot, changed));
+        last.agreeing = (then == now).then_some((snapshot, changed));
         then != now && free >= needed
     }
 
@@ -307,12 +307,12 @@ impl Housekeeping {
     }
 
     /// Each round looks at all bodies, so the pauses grow with the time that it takes.
-    fn reclaim_is_due(&self, done: &Done) -> bool {
-        let reclaimed = &done.reclaimed;
-        let is_new_pause = done.have_writes_paused() && reclaimed.at < done.grown.0 + PAUSE_TIME;
+    fn reclaim_is_due(&self, last: &LastRounds) -> bool {
+        let reclaimed = &last.reclaimed;
+        let is_new_pause = last.have_writes_paused() && reclaimed.at < last.grown.0 + PAUSE_TIME;
         let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
         let pause = match () {
-            () if done.short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
+            () if last.short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
             () if has_new_horizon => reclaimed.took,
             () if reclaimed.more => COMPACT_INTERVAL.max(2 * reclaimed.took),
             () if is_new_pause => 10 * reclaimed.took,
@@ -325,14 +325,14 @@ impl Housekeeping {
 
     /// Reclaim the space of bodies without references. Not while a snapshot is being installed: the published state
     /// does not refer to its bodies yet.
-    async fn reclaim(&self, done: &mut Done) {
+    async fn reclaim(&self, last: &mut LastRounds) {
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
         let (log, state) = (self.parts.log.clone(), self.parts.published.state());
         // After the newest state: a view that is kept later refers to no older body than that state.
         let views = self.parts.views.states();
         let (at, applied) = (Instant::now(), state.applied());
         let first_needed = self.parts.retention.first_needed(&state);
-        let compaction = if done.have_writes_paused() { Compaction::Thorough } else { Compaction::Cheap };
+        let compaction = if last.have_writes_paused() { Compaction::Thorough } else { Compaction::Cheap };
         let reclaimed = blocking(move || {
             let protected = Cell::new(false);
             let is_viewed = |index| {
@@ -348,12 +348,12 @@ impl Housekeeping {
         });
         let (more, protected) = reclaimed.await.unwrap_or_else(|e| {
             tracing::error!("cannot reclaim space: {e}");
-            (done.reclaimed.more, done.reclaimed.protected)
+            (last.reclaimed.more, last.reclaimed.protected)
         });
-        if done.full && protected {
+        if last.full && protected {
             tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
             self.parts.views.end_all();
         }
-        done.reclaimed = Reclaimed { at, applied, first_needed, took: at.elapsed(), more, protected };
+        last.reclaimed = LastReclaim { at, applied, first_needed, took: at.elapsed(), more, protected };
     }
 }

@@ -13,7 +13,7 @@
 //!
 //! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::leases)).
 
-use super::pipeline::{Appending, Rpc, bytes_of, last_of, pipeline};
+use super::pipeline::{AppendResponse, Rpc, bytes_of, last_of, pipeline};
 use crate::base::blocking::{blocking, io_error};
 use crate::base::payload::StoredMeta;
 use crate::base::types::*;
@@ -51,22 +51,22 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 static NEXT_TRANSFER: AtomicU64 = AtomicU64::new(1);
 
 /// How a transfer of a snapshot ends.
-enum Ended {
+enum TransferEnd {
     /// The receiver has installed it or needs nothing, or it knows a higher vote.
     Done(SnapshotResponse<Types>),
     Failed(StreamingError<Types>),
 }
 
-impl From<RPCError<Types>> for Ended {
-    fn from(error: RPCError<Types>) -> Ended {
-        Ended::Failed(error.into())
+impl From<RPCError<Types>> for TransferEnd {
+    fn from(error: RPCError<Types>) -> TransferEnd {
+        TransferEnd::Failed(error.into())
     }
 }
 
 /// A snapshot that cannot be read does not end this node. openraft requests it again, and a damaged one is then
 /// replaced.
-impl From<io::Error> for Ended {
-    fn from(error: io::Error) -> Ended {
+impl From<io::Error> for TransferEnd {
+    fn from(error: io::Error) -> TransferEnd {
         tracing::warn!("cannot send the newest snapshot: {error}");
         unreachable(error).into()
     }
@@ -153,7 +153,7 @@ impl Connection {
         link: &Link,
         mut request: AppendRequest,
         time: Duration,
-    ) -> Rpc<impl Future<Output = Appending> + use<>> {
+    ) -> Rpc<impl Future<Output = AppendResponse> + use<>> {
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
         let (previous, last) = (request.prev_log_id, last_of(&request));
         request.leader_commit.min(last).inspect(|id| self.parts.leases.note_told(self.node, id.index));
@@ -175,11 +175,15 @@ impl Connection {
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Appending {
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResponse {
         self.append(&self.link(self.purpose)?, request, self.append_time(&option)).await?.await
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Rpc<BoxStream<'s, Appending>>>
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, AppendResponse>>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
@@ -243,8 +247,8 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             Err(ended) = self.send_snapshot(vote) => match ended {
-                Ended::Done(response) => Ok(response),
-                Ended::Failed(error) => Err(error),
+                TransferEnd::Done(response) => Ok(response),
+                TransferEnd::Failed(error) => Err(error),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
@@ -266,7 +270,7 @@ impl Connection {
         Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id })
     }
 
-    async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, Ended> {
+    async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, TransferEnd> {
         let none = || io::Error::other("there is no snapshot to send");
         self.tell_horizon().await?;
         // First ask whether the receiver needs it. Opening a snapshot reads all of it, which may take longer than the
@@ -303,17 +307,17 @@ impl Connection {
     }
 
     /// Begin a transfer, which ends the former one. Returns its number.
-    async fn begin(&self, vote: Vote, meta: StoredMeta) -> Result<u64, Ended> {
+    async fn begin(&self, vote: Vote, meta: StoredMeta) -> Result<u64, TransferEnd> {
         let transfer = NEXT_TRANSFER.fetch_add(1, Ordering::Relaxed);
         let request = SnapshotBegin { transfer, vote: vote.into(), meta };
         self.progress(messages::SNAPSHOT_BEGIN, &request, Bytes::new()).await.map(|()| transfer)
     }
 
-    async fn progress<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Result<(), Ended> {
+    async fn progress<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Result<(), TransferEnd> {
         let response = call(&self.link(self.purpose)?, kind, request, body, SNAPSHOT_MESSAGE_TIME).await;
         match response.map_err(rpc_error)?.0 {
             Progress::Working { .. } => Ok(()),
-            Progress::Installed { vote } => Err(Ended::Done(SnapshotResponse::new(vote.into()))),
+            Progress::Installed { vote } => Err(TransferEnd::Done(SnapshotResponse::new(vote.into()))),
             Progress::Failed { why } => {
                 tracing::warn!("node {} could not install a snapshot: {why}", self.node);
                 Err(unreachable(why).into())

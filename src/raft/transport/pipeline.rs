@@ -29,11 +29,11 @@ const SMALL_BYTES: usize = 64 << 10;
 
 pub type Rpc<T> = Result<T, RPCError<Types>>;
 /// The result of one request.
-pub type Appending = Rpc<AppendResult>;
+pub type AppendResponse = Rpc<AppendResult>;
 
 /// The requests in flight.
 #[derive(Default)]
-struct Unanswered {
+struct InFlight {
     requests: usize,
     bytes: usize,
 }
@@ -51,19 +51,19 @@ pub fn last_of(request: &AppendRequest) -> Option<LogId> {
 fn paced(
     input: impl Stream<Item = AppendRequest> + Send + Unpin,
     appended: watch::Receiver<u64>,
-    unanswered: watch::Receiver<Unanswered>,
+    in_flight: watch::Receiver<InFlight>,
 ) -> impl Stream<Item = AppendRequest> + Send {
-    stream::unfold((input, appended, unanswered, None), async |(mut input, mut appended, mut unanswered, sent)| {
+    stream::unfold((input, appended, in_flight, None), async |(mut input, mut appended, mut in_flight, sent)| {
         if let Some((last, bytes)) = sent {
             let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > last)).await;
             if bytes <= SMALL_BYTES {
-                let _ = timeout(GATHER_TIME, unanswered.wait_for(|all| all.requests == 0)).await;
+                let _ = timeout(GATHER_TIME, in_flight.wait_for(|all| all.requests == 0)).await;
             }
         }
-        unanswered.wait_for(|all| all.bytes < BYTES_MAX).await.ok()?;
+        in_flight.wait_for(|all| all.bytes < BYTES_MAX).await.ok()?;
         let request = input.next().await?;
         let sent = request.entries.last().map(|entry| (entry.log_id.index, bytes_of(&request)));
-        Some((request, (input, appended, unanswered, sent)))
+        Some((request, (input, appended, in_flight, sent)))
     })
 }
 
@@ -73,18 +73,18 @@ pub fn pipeline<'s, Sent, Answer>(
     input: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
     appended: watch::Receiver<u64>,
     send: impl Fn(AppendRequest) -> Sent + Send + 's,
-) -> BoxStream<'s, Appending>
+) -> BoxStream<'s, AppendResponse>
 where
     Sent: Future<Output = Rpc<Answer>> + Send + 's,
-    Answer: Future<Output = Appending> + Send + 's,
+    Answer: Future<Output = AppendResponse> + Send + 's,
 {
-    let unanswered = watch::Sender::new(Unanswered::default());
-    let sent = unanswered.clone();
+    let in_flight = watch::Sender::new(InFlight::default());
+    let sent = in_flight.clone();
     // `then` starts them one by one, so they are sent in order.
-    let started = paced(input, appended, unanswered.subscribe()).then(move |request| {
+    let started = paced(input, appended, in_flight.subscribe()).then(move |request| {
         let bytes = bytes_of(&request);
         sent.send_if_modified(|all| {
-            *all = Unanswered { requests: all.requests + 1, bytes: all.bytes + bytes };
+            *all = InFlight { requests: all.requests + 1, bytes: all.bytes + bytes };
             // Nobody waits for more requests.
             false
         });
@@ -92,13 +92,13 @@ where
     });
     let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(REQUESTS_MAX);
     until_failure(answers.map_ok(move |(result, bytes)| {
-        unanswered.send_modify(|all| *all = Unanswered { requests: all.requests - 1, bytes: all.bytes - bytes });
+        in_flight.send_modify(|all| *all = InFlight { requests: all.requests - 1, bytes: all.bytes - bytes });
         result
     }))
 }
 
 /// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
-fn until_failure<'s>(answers: impl Stream<Item = Appending> + Send + 's) -> BoxStream<'s, Appending> {
+fn until_failure<'s>(answers: impl Stream<Item = AppendResponse> + Send + 's) -> BoxStream<'s, AppendResponse> {
     let ended = stream::unfold(Some(Box::pin(answers)), async |answers| {
         let mut answers = answers?;
         let answer = answers.next().await?;
@@ -129,9 +129,12 @@ mod tests {
         }
     }
 
-    type Sent = mpsc::UnboundedReceiver<(oneshot::Sender<Appending>, Option<LogId>)>;
+    type Sent = mpsc::UnboundedReceiver<(oneshot::Sender<AppendResponse>, Option<LogId>)>;
 
-    fn start(requests: Vec<AppendRequest>, appended: &watch::Sender<u64>) -> (BoxStream<'static, Appending>, Sent) {
+    fn start(
+        requests: Vec<AppendRequest>,
+        appended: &watch::Sender<u64>,
+    ) -> (BoxStream<'static, AppendResponse>, Sent) {
         let (send, sent) = mpsc::unbounded_channel();
         let answers = pipeline(stream::iter(requests), appended.subscribe(), move |request| {
             let (answer, answered) = oneshot::channel();

@@ -93,7 +93,7 @@ pub struct MembershipView {
 
 /// A step that a leader makes without a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     /// Finish a change of the voters.
     Finish,
     Promote {
@@ -308,12 +308,12 @@ impl MembershipView {
     }
 
     /// The next step without a request.
-    pub fn due(&self) -> Option<Step> {
+    pub fn due(&self) -> Option<MembershipStep> {
         if !self.committed {
             return None;
         }
         if self.voters.are_changing() {
-            return Some(Step::Finish);
+            return Some(MembershipStep::Finish);
         }
         let voters = self.voters.all();
         let learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
@@ -328,7 +328,7 @@ impl MembershipView {
             self.must_be_ready(*node).ok()?;
             self.must_live(&after, "this").ok()?;
             self.must_keep_data(&after, "this").ok()?;
-            Some(Step::Promote { node: *node, instead })
+            Some(MembershipStep::Promote { node: *node, instead })
         });
         steps.next()
     }

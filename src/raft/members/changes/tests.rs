@@ -128,7 +128,7 @@ fn one_change_at_a_time_and_an_interrupted_one_is_finished() {
         "in progress",
     );
     joint.committed = true;
-    assert_eq!(joint.due(), Some(Step::Finish));
+    assert_eq!(joint.due(), Some(MembershipStep::Finish));
     for refusal in [
         joint.may_remove(&set(&[2])),
         joint.may_promote(6),
@@ -141,15 +141,15 @@ fn one_change_at_a_time_and_an_interrupted_one_is_finished() {
 #[test]
 fn the_leader_promotes_learners_and_a_replacement_takes_one_step() {
     let ready = view(&[1, 2, 3], &[(6, TargetRole::Learner), (7, TargetRole::Voter)], &[1, 2, 3, 6, 7]);
-    assert_eq!(ready.due(), Some(Step::Promote { node: 7, instead: None }));
+    assert_eq!(ready.due(), Some(MembershipStep::Promote { node: 7, instead: None }));
     assert_eq!(view(&[1, 2, 3], &[(7, TargetRole::Voter)], &[1, 2, 3]).due(), None, "it does not respond yet");
     let replacing = view(&[1, 2, 3], &[(7, TargetRole::Instead(3))], &[1, 2, 7]);
-    assert_eq!(replacing.due(), Some(Step::Promote { node: 7, instead: Some(3) }));
+    assert_eq!(replacing.due(), Some(MembershipStep::Promote { node: 7, instead: Some(3) }));
     // One of two voters is dead. With the new node in its place, both respond.
     let pair = view(&[1, 2], &[(7, TargetRole::Instead(2))], &[1, 7]);
-    assert_eq!(pair.due(), Some(Step::Promote { node: 7, instead: Some(2) }));
+    assert_eq!(pair.due(), Some(MembershipStep::Promote { node: 7, instead: Some(2) }));
     let gone = view(&[1, 2], &[(7, TargetRole::Instead(3))], &[1, 2, 7]);
-    assert_eq!(gone.due(), Some(Step::Promote { node: 7, instead: None }));
+    assert_eq!(gone.due(), Some(MembershipStep::Promote { node: 7, instead: None }));
 }
 
 #[test]
