@@ -149,7 +149,7 @@ impl Replica {
             installer: Installer::default(),
             append_queue: Default::default(),
             exports: Exports::default(),
-            last_judged: Default::default(),
+            last_verdict: Default::default(),
             repairing: Default::default(),
             proposed_bytes: Arc::new(Semaphore::new(PROPOSED_BYTES_MAX)),
             rewritten_bytes: Default::default(),

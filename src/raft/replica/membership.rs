@@ -131,13 +131,13 @@ impl Replica {
     }
 
     /// The members' addresses as the membership contains them. Some may be names.
-    pub fn places(&self) -> BTreeMap<NodeId, NodeAddress> {
+    pub fn member_addresses(&self) -> BTreeMap<NodeId, NodeAddress> {
         let membership = self.parts.metrics.membership();
         membership.nodes().filter_map(|(node, member)| Some((*node, member.address.parse().ok()?))).collect()
     }
 
     /// The address of this node in the newest membership that it has heard of. The leader may not reach it there yet.
-    pub fn own_place(&self) -> Option<NodeAddress> {
+    pub fn own_address(&self) -> Option<NodeAddress> {
         self.parts.admission.newest_membership().get_node(&self.id())?.address.parse().ok()
     }
 

@@ -80,7 +80,7 @@ pub struct ReplicaInner {
     pub(super) exports: Exports,
     /// See [`repair_body`].
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
-    pub(super) last_judged: parking_lot::Mutex<Option<((SessionId, Sequence), SnapshotCommand)>>,
+    pub(super) last_verdict: parking_lot::Mutex<Option<((SessionId, Sequence), SnapshotCommand)>>,
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
@@ -116,7 +116,7 @@ impl Replica {
     /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is
     /// applied.
     pub async fn read_index(&self) -> Result<LogIndex, TryError> {
-        self.going_on()?;
+        self.check_running()?;
         match self.parts.leases.read_index() {
             Some(index) => Ok(index),
             None => self.confirmed_index().await,
@@ -132,7 +132,7 @@ impl Replica {
     /// of earlier terms are applied. This also prevents a restarted process from answering too early: no leader resumes
     /// its term, and a follower asks the leader.
     pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
-        self.going_on()?;
+        self.check_running()?;
         let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
         let Some(linearizer) = linearizer else { return Err(TryError::Stopped { why: STOPPING.into() }) };
         match linearizer {
@@ -349,7 +349,7 @@ impl Replica {
     }
 
     /// This start of this node, as the replicated state contains it.
-    pub fn start_noted(&self) -> NodeStart {
+    pub fn node_start(&self) -> NodeStart {
         node_start(&self.start)
     }
 
@@ -386,7 +386,7 @@ impl Replica {
 
     /// The leader id of a proposal made now, if this node leads.
     pub(super) fn leading(&self) -> Result<LeaderId, TryError> {
-        self.going_on()?;
+        self.check_running()?;
         let leading = self.parts.metrics.read(|metrics| {
             // The vote alone is not enough: after a restart, a former leader still has its committed vote.
             let leads = metrics.state.is_leader() && metrics.vote.committed;
@@ -411,7 +411,7 @@ impl Replica {
     }
 
     /// Fails once this replica has failed or stopped. Then it must not serve its state any more.
-    pub fn going_on(&self) -> Result<(), TryError> {
+    pub fn check_running(&self) -> Result<(), TryError> {
         match self.parts.failure.get() {
             Some(failure) => Err(TryError::Stopped { why: failure.to_string() }),
             None if self.parts.stop.is_cancelled() => Err(TryError::Stopped { why: STOPPING.into() }),
@@ -421,11 +421,35 @@ impl Replica {
 
     /// If the log has failed, its error names the file.
     fn stopped(&self, fatal: &Fatal<Types>) -> TryError {
-        self.going_on().err().unwrap_or_else(|| TryError::Stopped { why: fatal.to_string() })
+        self.check_running().err().unwrap_or_else(|| TryError::Stopped { why: fatal.to_string() })
     }
 }
 
 /// The leader in the metrics. This node counts only if it does lead.
 pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
+}
+
+// Released names.
+#[doc(hidden)]
+impl Replica {
+    pub fn going_on(&self) -> Result<(), TryError> {
+        self.check_running()
+    }
+
+    pub fn own_place(&self) -> Option<keelfs_net::NodeAddress> {
+        self.own_address()
+    }
+
+    pub fn places(&self) -> BTreeMap<NodeId, keelfs_net::NodeAddress> {
+        self.member_addresses()
+    }
+
+    pub fn rewrite_worn_files(&self, mode: rewriter::Rewriting) -> BoxFuture<'_, ()> {
+        self.defragment_files(mode)
+    }
+
+    pub fn start_noted(&self) -> NodeStart {
+        self.node_start()
+    }
 }

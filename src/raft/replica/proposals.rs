@@ -92,7 +92,7 @@ impl Replica {
         }
         #[cfg(feature = "bugs")]
         let request = decide_early(&self.state(), request);
-        let request = self.judged(request);
+        let request = self.with_verdict(request);
         let encoded = match payload::encode_request(&request) {
             Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
             _ => return Ok(Err(Refusal::Invalid)),
@@ -164,16 +164,16 @@ impl Replica {
         Ok(())
     }
 
-    fn judged(&self, mut request: Request) -> Request {
+    fn with_verdict(&self, mut request: Request) -> Request {
         let Command::Snapshot(command) = &mut request.command else { return request };
         // When it comes again after a recall, the holders pause only for a moment.
-        let known = self.last_judged.lock().clone().filter(|(id, _)| *id == (request.session, request.sequence));
+        let known = self.last_verdict.lock().clone().filter(|(id, _)| *id == (request.session, request.sequence));
         match known {
             Some((_, judged)) => *command = judged,
             None => compute(|| self.state().judge(command, self.are_disks_full())),
         }
         if matches!(command, SnapshotCommand::Create { .. }) {
-            *self.last_judged.lock() = Some(((request.session, request.sequence), command.clone()));
+            *self.last_verdict.lock() = Some(((request.session, request.sequence), command.clone()));
         }
         request
     }

@@ -59,7 +59,7 @@ pub enum Rewriting {
 impl Replica {
     /// Runs until it is dropped.
     #[inline(never)]
-    pub fn rewrite_worn_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
+    pub fn defragment_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let is_eager = mode == Rewriting::Always;
             let mut rewriter = None;

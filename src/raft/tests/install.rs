@@ -174,7 +174,7 @@ async fn a_full_disk_refuses_a_snapshot_and_the_node_continues() {
     // This seems enough for such a small snapshot, but no file can be created.
     disk.set_capacity(Some(used(&disk) + 4095));
     assert!(!offer(&laggard, &taken, 1).await);
-    laggard.going_on().unwrap();
+    laggard.check_running().unwrap();
     assert!(disk.list().unwrap().iter().all(|name| !name.ends_with(".tmp")));
     disk.set_capacity(None);
     assert!(offer(&laggard, &taken, 2).await);

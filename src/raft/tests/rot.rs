@@ -136,7 +136,7 @@ async fn damage_that_a_leader_finds_while_replicating_is_repaired() {
     cluster.rot(1, &noise(3, 3000)[1000..]);
     cluster.boot(3).await;
     cluster.agree().await;
-    cluster.replica(1).going_on().expect("it goes on");
+    cluster.replica(1).check_running().expect("it goes on");
     assert_eq!(cluster.replica(1).status().term, term, "the damage has cost an election");
     cluster.replays_alone(1).await;
 }
@@ -236,7 +236,7 @@ async fn a_diverged_replica_fences_itself_and_the_others_continue() {
     };
     assert!(why.contains("node 2") && why.contains("a majority (node 1 "), "{why}");
     assert!(matches!(wrong.read_index().await, Err(TryError::Stopped { .. })));
-    assert!(matches!(wrong.going_on(), Err(TryError::Stopped { .. })));
+    assert!(matches!(wrong.check_running(), Err(TryError::Stopped { .. })));
     until("it has left raft", || wrong.status().role == "shutdown").await;
     cluster.nodes[1].running = None;
     cluster.put("last", noise(99, 10)).await;
@@ -364,7 +364,7 @@ async fn a_damaged_snapshot_is_replaced_and_never_installed() {
     cluster.agree().await;
     cluster.own_body(3, written, &kept).await.unwrap();
     // On a slow machine another node may lead by now.
-    cluster.replica(2).going_on().expect("it goes on");
+    cluster.replica(2).check_running().expect("it goes on");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -435,7 +435,7 @@ async fn a_rewrite_copies_no_damage() {
     (1..=3).for_each(|id| cluster.rot(id, &contents[0][30_000..30_040]));
     cluster.rot(leader.id(), &contents[1][30_000..30_040]);
     tokio::select! {
-        () = leader.rewrite_worn_files(Rewriting::Always) => unreachable!(),
+        () = leader.defragment_files(Rewriting::Always) => unreachable!(),
         () = until("a rewrite", || !leader.state().refers_to(repairable.version)) => {}
     }
     assert!(read(&leader, repairable.ino).await == contents[1]);

@@ -187,7 +187,7 @@ async fn a_leader_without_any_reserve_waits_for_space() {
         }
     }
     assert_eq!(refused, Some(TryError::NotLeader { leader: None }));
-    leader.going_on().unwrap();
+    leader.check_running().unwrap();
     cluster.disk(1).set_capacity(None);
     cluster.unlink("file").await.unwrap();
 }
