@@ -1,32 +1,47 @@
 //! Keeps a command from taking effect long after it was sent, wherever it has waited.
 //!
-//! Each try names the newest cluster time that its client has heard of. The leader does not propose it if that is too
-//! long ago, or before the last *barrier*: the moment at which a lock was taken from a holder whose changes may still be
-//! on their way. The response has a newer time. A client whose caller still waits sends the command again.
+//! For example, client A holds a lock and sends a write, which the network delays. A's session expires, and client B
+//! gets the lock. A's write must not be executed now. A *barrier* is such a moment, at which a lock was taken from a
+//! holder whose changes may still be in flight.
+//!
+//! Each attempt of a command carries the newest cluster time that its client has heard of. The leader does not propose
+//! the command if that time is too long ago, or before the last barrier. The response has a newer time, and a client
+//! whose caller still waits sends the command again.
 
 use keelfs_base::timing::COMMAND_AGE_NS_MAX;
 use keelfs_fs::{ClusterTime, Command};
 use parking_lot::Mutex;
 
-/// The term, and the time of its last barrier.
+/// The last barrier that this node has set as the leader.
 #[derive(Default)]
-pub struct Barrier(Mutex<Option<(u64, ClusterTime)>>);
+pub struct Barrier(Mutex<Option<LastBarrier>>);
+
+/// Ordered by term, and then by time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LastBarrier {
+    term: u64,
+    time: ClusterTime,
+}
 
 impl Barrier {
-    /// The leader has given a command this time.
+    /// Call this for each command that the leader stamps, with the stamp's time. Some commands set a barrier.
     pub fn note(&self, term: u64, command: &Command, time: ClusterTime) {
         if matches!(command, Command::EndSession { .. } | Command::Barrier) {
             let mut last = self.0.lock();
-            *last = last.max(Some((term, time)));
+            *last = last.max(Some(LastBarrier { term, time }));
         }
     }
 
-    /// `applied`: the time of the leader's state, which has all entries of earlier terms. Any of these may be a barrier.
+    /// Whether the leader of `term` may propose an attempt that carries the time `heard`. `applied` is the time of the
+    /// leader's state, which has all entries of earlier terms.
     pub fn admits(&self, term: u64, applied: ClusterTime, heard: ClusterTime) -> bool {
         let mut last = self.0.lock();
-        last.take_if(|(of, _)| *of < term);
-        let (_, barrier) = last.get_or_insert((term, applied));
-        heard >= *barrier && heard.0.saturating_add(COMMAND_AGE_NS_MAX) >= applied.0
+        // Any entry of an earlier term may have been a barrier. So a new term begins with a barrier after all of them.
+        last.take_if(|barrier| barrier.term < term);
+        let barrier = last.get_or_insert(LastBarrier { term, time: applied });
+
+        let is_recent = heard.0.saturating_add(COMMAND_AGE_NS_MAX) >= applied.0;
+        heard >= barrier.time && is_recent
     }
 }
 

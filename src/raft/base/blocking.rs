@@ -1,4 +1,8 @@
 //! How async code waits for the disk, and for long computations.
+//!
+//! By default, all tasks of a node share one thread, which also sends the heartbeats. If that thread waited for the
+//! disk, the followers could start an election. So slow work goes through [`blocking`], [`in_background`] or
+//! [`compute`].
 
 use super::errors::storage_error;
 use keelfs_log::{Done, StorageError};
@@ -11,18 +15,18 @@ use tokio::sync::oneshot;
 /// The niceness of background work. On a busy machine it gets about a tenth of a processor.
 const BACKGROUND_NICE: i32 = 10;
 
-/// An error of the disk or of a format, for openraft. The node ends with it.
+/// Wrap an error of the disk or of a format in an IO error, which openraft expects. If openraft gets it, the node ends.
 pub fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
 
-/// There is no space for this data of a peer.
+/// The error for data of a peer that does not fit on this node's disk. `what` describes the data.
 pub fn disk_full(what: &str) -> io::Error {
     let source = io::Error::new(io::ErrorKind::StorageFull, "this node's disk is full: free space on it");
     io_error(StorageError::Io { operation: "import", file: what.into(), source })
 }
 
-/// Whether the disk is full.
+/// Whether this error says that the disk is full.
 pub fn is_full(error: &io::Error) -> bool {
     storage_error(error).is_some_and(StorageError::is_full)
 }
@@ -43,6 +47,7 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
         return call();
     }
     let (done, result) = oneshot::channel();
+    // The call is shared with the thread, so that it can be taken back if the thread cannot be started.
     let call = Arc::new(Mutex::new(Some(call)));
     let handed_over = call.clone();
     let thread = std::thread::Builder::new().name("background".into()).spawn(move || {
@@ -53,8 +58,8 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
         // The caller may have been cancelled.
         let _ = done.send(call());
     });
-    let left = if thread.is_err() { call.lock().take() } else { None };
-    match left {
+    let taken_back = if thread.is_err() { call.lock().take() } else { None };
+    match taken_back {
         Some(call) => blocking(call).await,
         None => result.await.unwrap_or_else(|_| Err(io::Error::other("background work has panicked"))),
     }
@@ -72,7 +77,8 @@ pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Begin a change of the log. The future resolves when it is durable.
+/// Begin a change of the log now. `change` gets the callback that it must pass to the log. The returned future resolves
+/// when the change is durable.
 pub fn durable(change: impl FnOnce(Done)) -> impl Future<Output = io::Result<()>> {
     let (sender, durable) = oneshot::channel();
     // The caller may have been cancelled.

@@ -24,7 +24,7 @@ pub struct Clock {
     leading: Mutex<Option<TermTime>>,
 }
 
-/// In this term, which this node leads, cluster time was `then` at `at`.
+/// A reading of the clock: in `term`, which this node leads, the cluster time was `then` at the instant `at`.
 #[derive(Clone, Copy)]
 struct TermTime {
     term: u64,
@@ -38,6 +38,7 @@ impl Clock {
         *self.leading.lock() = Some(TermTime { term, then: time, at: now });
     }
 
+    /// Whether the clock has a time for `term` already.
     pub fn has_begun(&self, term: u64) -> bool {
         self.leading.lock().is_some_and(|leading| leading.term == term)
     }
@@ -48,17 +49,19 @@ impl Clock {
         let mut leading = self.leading.lock();
         let time = reading(*leading, term, applied, now);
         // Two callers may arrive in another order than they read the clock. No time is counted twice.
-        let at = leading.filter(|leading| leading.term == term).map_or(now, |leading| leading.at.max(now));
+        let in_this_term = leading.filter(|leading| leading.term == term);
+        let at = in_this_term.map_or(now, |leading| leading.at.max(now));
         *leading = Some(TermTime { term, then: time, at });
         time
     }
 
-    /// The same without advancing the clock.
+    /// The time that [`Clock::stamp`] would return, without advancing the clock.
     pub fn peek(&self, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
         reading(*self.leading.lock(), term, applied, now)
     }
 }
 
+/// The cluster time at `now`: the last reading of this term plus the time since then, but at least `applied`.
 fn reading(leading: Option<TermTime>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
     match leading {
         Some(leading) if leading.term == term => {
@@ -75,7 +78,8 @@ pub fn wall() -> Timestamp {
     Timestamp { seconds: since.as_secs() as i64, nanos: since.subsec_nanos() }
 }
 
-/// [`Bug::WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry)
+/// A wall-clock time as a cluster time. Only for the deliberate bug
+/// [`WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry).
 pub fn from_wall(wall: Timestamp) -> ClusterTime {
     ClusterTime((wall.seconds as u64).saturating_mul(1_000_000_000).saturating_add(wall.nanos.into()))
 }

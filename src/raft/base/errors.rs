@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-/// The reason of refused calls after an orderly stop has begun.
+/// Why calls are refused after an orderly stop has begun.
 pub const STOPPING: &str = "this node is stopping";
 
 /// Why a replica has failed.
@@ -18,14 +18,14 @@ pub const STOPPING: &str = "this node is stopping";
 pub enum ReplicaFailure {
     /// The disk failed, or its data is damaged and no peer has an intact copy.
     Storage(Arc<StorageError>),
-    /// Its state differs from that of a majority.
+    /// The replica's state differs from that of a majority.
     Diverged(String),
     /// openraft has stopped: a panic, a broken invariant, or an entry that cannot be decoded.
     Raft(String),
 }
 
 impl ReplicaFailure {
-    /// An error with the storage error in its chain.
+    /// Convert the failure to an error. A storage error keeps its type, so that callers can find it in the chain.
     pub fn into_error(self) -> anyhow::Error {
         match self {
             ReplicaFailure::Storage(error) => error.again().into(),
@@ -43,13 +43,13 @@ impl fmt::Display for ReplicaFailure {
     }
 }
 
-/// Receives the reports.
+/// The first failure of a replica, once there is one. Clones share it.
 #[derive(Clone, Default)]
 pub struct FirstFailure(Arc<SetOnce<ReplicaFailure>>);
 
 impl FirstFailure {
+    /// Record a failure, unless there is one already.
     pub fn report(&self, failure: ReplicaFailure) {
-        // Fails after another report.
         let _ = self.0.set(failure);
     }
 
@@ -70,7 +70,8 @@ impl FirstFailure {
     }
 }
 
-/// Await a call of openraft until the replica stops. openraft logs an error for each call that it can no longer answer.
+/// Await a call of openraft. `None`: the replica has stopped first. The call is then dropped, because openraft logs an
+/// error for each call that it can no longer answer.
 pub async fn unless_stopped<T>(stop: &CancellationToken, call: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;

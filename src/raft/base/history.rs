@@ -1,9 +1,14 @@
-//! The latest events, for watchers.
+//! The latest events, for watchers such as `keelfs watch`.
 //!
-//! A node keeps nothing for a watcher but its request in progress: each request says after which entry to continue. All
-//! nodes compute the same events, so a watcher may continue at any of them, and a slow one delays nobody.
+//! A watcher asks for the events below a path, after some entry. For example, it asks for `/a` after entry 41, and gets
+//! the events of the entries 42 to 50. It then asks again after entry 50. If there are no events yet, the request
+//! waits.
 //!
-//! The history is only in memory. A start fills it again from the newest snapshot on.
+//! So a node keeps nothing for a watcher but its request in progress. All nodes compute the same events, so a watcher
+//! may continue at any of them, and a slow one delays nobody.
+//!
+//! The history is only in memory, and its oldest events are dropped. A start fills it again from the newest snapshot
+//! on.
 
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::HISTORY_BYTES_MAX;
@@ -20,23 +25,27 @@ use tokio::time::timeout_at;
 const ANSWER_BYTES: usize = 256 << 10;
 const EXAMINED_MAX: usize = 10_000;
 
+/// The latest events of this node, and the requests that wait for more.
 pub struct History(Mutex<KeptEvents>);
 
 struct KeptEvents {
-    /// Each with the session whose kernel has raised it already, or 0.
+    /// Oldest first. Each event comes with the session whose own kernel has raised it already, or with session 0.
     events: VecDeque<(SessionId, Event)>,
     bytes: usize,
     /// The events of all entries in `oldest + 1..=through` are here.
     oldest: LogIndex,
     through: LogIndex,
-    /// By watched path, so that a change wakes only those whom it concerns. They get the last entry that did not.
+    /// The waiting requests by watched path, so that an event wakes only those that it concerns. A woken request
+    /// receives the index before that event: no entry up to this index concerns the request.
     waiting: BTreeMap<Vec<u8>, watch::Sender<u64>>,
 }
 
-/// A request that waits.
+/// A request that waits. When the last request for a path is dropped, the path is removed from the waiting ones.
 struct Waiter<'a> {
     history: &'a History,
+    /// The watched path.
     top: &'a [u8],
+    /// `None` until the request waits for the first time.
     woken: Option<watch::Receiver<u64>>,
 }
 
@@ -51,9 +60,9 @@ impl Drop for Waiter<'_> {
 }
 
 impl History {
+    /// An empty history that begins after the entry `applied`.
     pub fn new(applied: LogIndex) -> History {
-        let (events, waiting) = Default::default();
-        History(Mutex::new(KeptEvents { events, bytes: 0, oldest: applied, through: applied, waiting }))
+        History(Mutex::new(KeptEvents::empty_after(applied)))
     }
 
     /// Add the events of the entries up to `through`, after their state was published.
@@ -73,14 +82,16 @@ impl History {
         }
     }
 
-    /// A snapshot has replaced the state.
+    /// Forget all events, because a snapshot has replaced the state. This wakes all waiting requests.
     pub fn restart(&self, applied: LogIndex) {
         let mut kept = self.0.lock();
         let oldest = if bugs::is_enabled(Bug::HistoryWithGap) { kept.oldest } else { applied };
-        *kept = KeptEvents { oldest, ..History::new(applied).0.into_inner() };
+        *kept = KeptEvents { oldest, ..KeptEvents::empty_after(applied) };
     }
 
-    /// The events at or below `top` after an entry, but not those of one session. Waits for some until the deadline.
+    /// The events at or below the path `top` after the entry `after`, except those that the kernel of the session
+    /// `except` has raised itself. If there are none, waits for some until `until`. Fails if events after `after` are
+    /// gone.
     pub async fn wait(
         &self,
         top: &[u8],
@@ -92,13 +103,17 @@ impl History {
         loop {
             let woken = {
                 let mut kept = self.0.lock();
-                // The events that have not woken it do not matter, even if they are gone.
+                // After a wait, skip the entries that have not woken this request. Their events do not concern it, so
+                // it does not matter if they are gone by now.
                 if let Some(woken) = &waiter.woken {
-                    let still_waits = woken.has_changed().is_ok();
-                    after = after.max(if still_waits { kept.through } else { LogIndex(*woken.borrow()) });
+                    let was_woken = woken.has_changed().is_err();
+                    let irrelevant_through = if was_woken { LogIndex(*woken.borrow()) } else { kept.through };
+                    after = after.max(irrelevant_through);
                 }
+
                 let found = kept.read(top, after, except)?;
-                if !found.events.is_empty() || found.through < kept.through || Instant::now() >= until {
+                let is_partial = found.through < kept.through;
+                if !found.events.is_empty() || is_partial || Instant::now() >= until {
                     return Ok(found);
                 }
                 after = found.through;
@@ -110,14 +125,23 @@ impl History {
 }
 
 impl KeptEvents {
+    fn empty_after(applied: LogIndex) -> KeptEvents {
+        KeptEvents { events: VecDeque::new(), bytes: 0, oldest: applied, through: applied, waiting: BTreeMap::new() }
+    }
+
+    /// The next answer for [`History::wait`], which may be empty. It never ends within an entry.
     fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
         if after < self.oldest {
             return Err(Gap::Gone { oldest: self.oldest });
         }
         let first = self.events.partition_point(|(_, event)| event.index <= after);
-        let (mut events, mut bytes, mut through) = (Vec::new(), 0, after);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut through = after;
         for (examined, (session, event)) in self.events.range(first..).enumerate() {
-            if event.index > through && (bytes >= ANSWER_BYTES || examined >= EXAMINED_MAX) {
+            let begins_next_entry = event.index > through;
+            let is_answer_full = bytes >= ANSWER_BYTES || examined >= EXAMINED_MAX;
+            if begins_next_entry && is_answer_full {
                 return Ok(Events { events, through });
             }
             through = event.index;
@@ -130,21 +154,31 @@ impl KeptEvents {
         Ok(Events { events, through: self.through.max(after) })
     }
 
+    /// Wake the requests that this event may concern.
     fn wake(&mut self, event: &Event) {
-        let wake = |waiters: Option<watch::Sender<u64>>| waiters.map(|all| all.send(event.index.0.saturating_sub(1)));
         for path in event.sites().map(|site| &site.path[..]) {
             if self.waiting.is_empty() {
                 return;
             }
-            for end in (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/'))) {
-                wake(self.waiting.remove(&path[..end]));
+            // The watchers of the path itself, and of each directory above it.
+            let component_ends = (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/')));
+            for end in component_ends {
+                self.wake_path(&path[..end], event);
             }
+            // The watchers below the path, if a whole subtree moves.
             while event.moves_subtree()
                 && let Some((next, _)) = self.waiting.range::<[u8], _>((Included(path), Unbounded)).next()
                 && next.starts_with(path)
             {
-                wake(self.waiting.remove(&next.clone()));
+                self.wake_path(&next.clone(), event);
             }
+        }
+    }
+
+    /// Wake the requests that watch exactly this path. They also see their channel closed.
+    fn wake_path(&mut self, path: &[u8], event: &Event) {
+        if let Some(waiters) = self.waiting.remove(path) {
+            let _ = waiters.send(event.index.0.saturating_sub(1));
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The bodies of the tries that the [barrier](super::barrier) has refused.
+//! The bodies of the attempts that the [barrier](super::barrier) has refused as late.
 //!
-//! On a slow link, a body may travel for longer than the time between two barriers, so every try would be late. The
+//! On a slow link, a body may travel for longer than the time between two barriers, so every attempt would be late. The
 //! leader therefore keeps the body, and the client repeats only the command.
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 const BODIES_MAX: usize = 256;
 const BYTES_MAX: usize = 16 << 20;
 
+/// The kept bodies, oldest first.
 #[derive(Default)]
 pub struct LateBodies(Mutex<VecDeque<LateBody>>);
 
@@ -22,6 +23,7 @@ struct LateBody {
 }
 
 impl LateBodies {
+    /// Keep the body of a request that was refused as late.
     pub fn keep(&self, request: &Request, body: Bytes) {
         if body.is_empty() {
             return;
@@ -33,6 +35,7 @@ impl LateBodies {
         }
     }
 
+    /// Remove and return the body that was kept for this request. `None`: there is none of the right length.
     pub fn take(&self, request: &Request) -> Option<Bytes> {
         let mut all = self.0.lock();
         let is_of_request = |kept: &LateBody| kept.session == request.session && kept.sequence == request.sequence;

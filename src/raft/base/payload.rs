@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// The format version of everything in this module.
 const FORMAT: u8 = 2;
 
-/// The content of an entry. `keelfs log` shows it.
+/// The content of an entry as it is stored, without the body. `keelfs log` shows it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded<C = Stamped> {
     /// A leader's first entry.
@@ -37,10 +37,12 @@ pub fn recorded(command: &[u8]) -> Result<Recorded, CodecError> {
     decode_formatted("command", command)
 }
 
-/// The voters (two sets while they change), and all members including learners.
+/// A membership as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMembers {
+    /// The voters: one set, or two while they change.
     configs: Vec<BTreeSet<u64>>,
+    /// All members, including learners.
     nodes: BTreeMap<u64, Member>,
 }
 
@@ -50,18 +52,19 @@ impl StoredMembers {
     }
 }
 
-/// A vote as the log stores it. A greater one may replace a smaller one.
+/// A vote as the log stores it: this node has voted for `node` in `term`. A greater vote may replace a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredVote {
     pub term: u64,
     pub node: u64,
-    /// A quorum has granted it, so the node leads.
+    /// A majority has granted the vote, so `node` leads.
     pub committed: bool,
 }
 
-/// A membership and its entry. `None`: the empty membership.
+/// A membership, with the log entry that has set it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersAt {
+    /// `None`: this is the empty membership before the first entry.
     entry: Option<EntryId>,
     members: StoredMembers,
 }
@@ -73,14 +76,14 @@ pub struct StoredMeta {
     pub membership: MembersAt,
 }
 
-/// Encode with the format version in front.
+/// Encode a value with the format version in front. `what` names the value in errors.
 pub fn encode_formatted<T: Serialize>(what: &'static str, value: &T) -> Result<Bytes, CodecError> {
     let mut bytes = codec::encode(what, value)?;
     bytes.insert(0, FORMAT);
     Ok(bytes.into())
 }
 
-/// Decode. The error names both format versions if they differ.
+/// Decode what [`encode_formatted`] has encoded. The error names both format versions if they differ.
 pub fn decode_formatted<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         Some((&FORMAT, rest)) => codec::decode(what, rest),
@@ -96,12 +99,13 @@ pub fn decode_vote(bytes: &[u8]) -> Result<StoredVote, CodecError> {
     decode_formatted("vote", bytes)
 }
 
-/// Encode a request without its times. [`stamp`] makes the `command` bytes of an entry of it.
+/// Encode a request without its times. [`stamp`] adds them later.
 pub fn encode_request(request: &Request) -> Result<Vec<u8>, CodecError> {
     codec::encode("request", request)
 }
 
-/// The `command` bytes of an entry: the encoding of [`Stamped`], whose last field is the request.
+/// The `command` bytes of an entry, from the times and an encoded request. The result is the encoding of a [`Stamped`],
+/// because bincode concatenates the fields, and the request is the last one.
 pub fn stamp(cluster: ClusterTime, wall: Timestamp, request: &[u8]) -> Result<Bytes, CodecError> {
     let times = encode_formatted("command", &Recorded::Command((cluster, wall)))?;
     Ok([&times, request].concat().into())
@@ -125,6 +129,7 @@ pub fn to_stored(entry: &Entry) -> Result<log::Entry, CodecError> {
     Ok(log::Entry { id: entry_id(entry.log_id), command, body })
 }
 
+/// An entry of the log as openraft uses it.
 pub fn from_stored(entry: log::Entry) -> Result<Entry, CodecError> {
     Ok(Entry { log_id: log_id(entry.id), payload: decode(&entry.command, entry.body)? })
 }
@@ -184,7 +189,7 @@ impl TryFrom<MembersAt> for StoredMembership {
 }
 
 impl StoredMeta {
-    /// `None`: no entry is applied yet.
+    /// The stored form of openraft's metadata. `None`: no entry is applied yet.
     pub fn new(meta: &SnapshotMeta) -> Option<StoredMeta> {
         let last = entry_id(meta.last_log_id?);
         Some(StoredMeta { last, membership: (&meta.last_membership).into() })

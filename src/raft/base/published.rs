@@ -15,9 +15,11 @@ use tokio::sync::watch;
 /// The number of state hashes that are kept, for comparison with other replicas.
 const HASHES_KEPT: usize = 65_536;
 
+/// What the state machine has made visible to the rest of the node.
 pub struct Published {
     pub history: History,
     state: ArcSwap<State>,
+    /// The index of the last entry in `state`. Tasks that wait for a newer state subscribe to it.
     applied: watch::Sender<LogIndex>,
     stamped: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
@@ -27,11 +29,11 @@ pub struct Published {
 /// The last entry with a stamp that this node has applied. It determines cluster time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastStamp {
-    /// 0: the entry is part of a snapshot, and its term may be earlier than `term`.
+    /// The entry's index. It is 0 if the state comes from a snapshot. The entry's term may then be earlier than `term`.
     pub index: u64,
     pub term: u64,
     pub cluster: ClusterTime,
-    /// When it was applied.
+    /// When the entry was applied here.
     pub at: Instant,
 }
 
@@ -78,11 +80,12 @@ impl Published {
         self.applied.send_replace(state.applied());
     }
 
+    /// The last stamp that was applied. `None`: there is none yet.
     pub fn stamped(&self) -> Option<LastStamp> {
         *self.stamped.lock()
     }
 
-    /// Call this before publishing the resulting state.
+    /// Record the stamp of an entry. Call this before publishing the state that results from the entry.
     pub fn note_stamp(&self, stamped: LastStamp) {
         *self.stamped.lock() = Some(stamped);
     }

@@ -7,16 +7,19 @@ use openraft::{Config, SnapshotPolicy};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most messages that wait for openraft's core.
+/// The most messages that wait for openraft's *core*, the task that runs the Raft algorithm.
 const CORE_QUEUE_MAX: u64 = 8192;
 
 /// Raft's timing. Only tests change the defaults.
 ///
-/// A follower starts an election after a lease of `election_max` without a heartbeat, plus a random time between
-/// `election_min` and `election_max` (openraft, `ElectionDeadline`). With the defaults this is 1.4 to 1.8 s after the
-/// last heartbeat, and the first of four followers starts after about 1.5 s. A slow disk does not prolong this time: a
-/// follower registers a heartbeat before it writes, and a leader sends heartbeats while it writes. If the process of the
-/// leader has ended, only the lease counts (`replica::succession`).
+/// After each heartbeat, a follower elects no other node for `election_max`, the *voter lease*. It then waits for a
+/// random time between `election_min` and `election_max`, and starts an election (openraft, `ElectionDeadline`). With
+/// the defaults this is 1.4 to 1.8 s after the last heartbeat, and the first of four followers starts after about 1.5
+/// s.
+///
+/// A slow disk does not prolong this time: a follower registers a heartbeat before it writes, and a leader sends
+/// heartbeats while it writes. If the process of the leader has ended, only the voter lease counts
+/// (`replica::succession`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat: Duration,
@@ -35,13 +38,13 @@ impl Default for Timing {
 pub struct Tuning {
     /// A snapshot is due after so many bytes of log.
     pub snapshot_after_bytes: u64,
-    /// The entries that are kept before the last applied one and the snapshot, …
+    /// How many entries a purge keeps of those that are applied and covered by the snapshot, for followers that lag.
     pub keep_entries: u64,
-    /// … up to so many bytes of log, …
+    /// A purge keeps fewer than `keep_entries` if the log would otherwise keep more than so many bytes.
     pub keep_bytes: u64,
-    /// … but at least so many entries.
+    /// A purge keeps at least so many entries, even if they exceed `keep_bytes`.
     pub keep_entries_min: u64,
-    /// How fast the daily scrub reads; 0: there is none.
+    /// How fast the daily scrub reads. 0 turns it off.
     pub scrub_bytes_per_second: u64,
 }
 
@@ -57,7 +60,7 @@ impl Default for Tuning {
     }
 }
 
-/// openraft's configuration: what is not the timing is never to be set otherwise.
+/// openraft's configuration. Only the timing may vary; keelfs relies on all other values.
 pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
     let config = Config {
         cluster_name: "keelfs".into(),
@@ -65,12 +68,12 @@ pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         election_timeout_min: timing.election_min.as_millis() as u64,
         election_timeout_max: timing.election_max.as_millis() as u64,
         enable_pre_vote: Some(true),
-        // Not before others have looked at this process: see `members::admission`.
+        // Elections are enabled later, when the other members have admitted this process (`members::admission`).
         enable_elect: false,
-        // That campaign would not wait for the admission either.
+        // A restarted leader would otherwise try to lead again, without waiting for its admission.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        // Snapshots and purges are for the housekeeping.
+        // `storage::housekeeping` triggers all snapshots and purges.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         api_channel_size: Some(CORE_QUEUE_MAX),

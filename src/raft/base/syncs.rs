@@ -1,19 +1,26 @@
 //! How well this node's disk keeps up.
+//!
+//! The log storage reports each append and each vote here. A node whose disk hangs can then stop responding to
+//! heartbeats or give up its leadership, and a node with a slow disk does not interrupt an election that is still in
+//! progress.
 
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// A disk that completes nothing for so long is not merely slow.
+/// A disk that completes no append for so long counts as hung.
 pub const HUNG_TIME: Duration = Duration::from_secs(8);
 
+/// The progress of this node's writes to its log.
 #[derive(Default)]
 pub struct Syncs(Mutex<SyncStatus>);
 
 #[derive(Default)]
 struct SyncStatus {
+    /// The bytes of appends that have begun and are not durable yet.
     unsynced_bytes: usize,
-    /// Since when appends wait, and none was completed.
+    /// Since when appends have waited without any of them completing. `None`: no append waits.
     stalled_since: Option<Instant>,
+    /// Until when the election of this node's last vote may wait for disks.
     election_end: Option<Instant>,
 }
 
@@ -34,12 +41,13 @@ impl Syncs {
         self.0.lock().unsynced_bytes
     }
 
+    /// How long appends have waited without any of them completing.
     pub fn stalled_time(&self) -> Duration {
         self.0.lock().stalled_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// An election takes three syncs in a row. If that is longer than an election timeout, each campaign would end the
-    /// one before it.
+    /// Note that saving a vote has taken `sync_time`. An election takes three such syncs in a row. If that is longer
+    /// than an election timeout, each new campaign would end the one before it, so the next campaign must wait.
     pub fn note_vote(&self, sync_time: Duration) {
         self.0.lock().election_end = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
     }

@@ -39,11 +39,12 @@ pub type Snapshot<D> = openraft::Snapshot<LeaderId, Membership, D>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub type AppendResult = openraft::raft::AppendResult<Types>;
 pub type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
-/// Changes only with the vote, the role, the membership, and a message of the leader.
+/// The part of the metrics that changes only with the vote, the role, the membership, and a message of the leader.
 pub type RoleMetrics =
     openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>;
 
-/// What openraft reports. Clones share it.
+/// openraft's metrics, in which it publishes its status: the role, the vote, the membership, the progress of followers.
+/// This handle can be created and cloned before Raft runs.
 #[derive(Clone, Default)]
 pub struct SharedMetrics(Arc<OnceLock<Metrics>>);
 
@@ -53,10 +54,10 @@ impl SharedMetrics {
         let _ = self.0.set(metrics);
     }
 
-    /// The newest report. Before Raft runs, it contains nothing.
+    /// The newest metrics. Before Raft runs, they contain nothing.
     ///
-    /// This is a copy, because openraft stops while somebody borrows its report, and stops forever if the borrower then
-    /// reads the report a second time.
+    /// This is a copy, because openraft stops while somebody borrows its metrics, and stops forever if the borrower
+    /// then reads them a second time.
     pub fn now(&self) -> RaftMetrics<Types> {
         self.read(Clone::clone)
     }
@@ -66,7 +67,8 @@ impl SharedMetrics {
         self.read(|metrics| metrics.membership_config.clone())
     }
 
-    /// A part of it, without a copy of the rest. `part` cannot capture anything, so it cannot read the report again.
+    /// A part of the newest metrics, without a copy of the rest. `part` cannot capture anything, so it cannot read the
+    /// metrics again.
     pub fn read<T>(&self, part: fn(&RaftMetrics<Types>) -> T) -> T {
         match self.0.get() {
             Some(metrics) => part(&metrics.borrow_watched()),
@@ -120,6 +122,7 @@ impl fmt::Debug for Proposal {
 pub enum Applied {
     /// The entry was blank or a membership.
     Nothing,
+    /// The entry was a command, with this reply or refusal.
     Outcome(Outcome),
 }
 

@@ -1,11 +1,11 @@
-//! States that this node keeps for clients that read a whole tree as of one log entry: backups.
+//! Views: states that this node keeps for clients that read a whole tree as of one log entry, such as backups.
 //!
 //! A state consists of persistent maps, so keeping one costs only what changes meanwhile. The log keeps the bodies to
-//! which it refers ([`crate::storage::housekeeping`]).
+//! which a view refers ([`crate::storage::housekeeping`]).
 //!
-//! A client may disappear without a word. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`], their
-//! number is limited, and all of them end when a full disk needs the space of what they protect. The client then starts
-//! again.
+//! A client may disappear without ending its view. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`],
+//! and the number of views is limited. All views end when a full disk needs the space of the bodies that they keep. The
+//! client then starts again.
 
 use super::published::Published;
 use keelfs_base::limits::{VIEW_IDLE_SECONDS, VIEWS_MAX};
@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 const IDLE_TIME: Duration = Duration::from_secs(VIEW_IDLE_SECONDS);
 
+/// The views of this node, each identified by the index of its last entry.
 pub struct Views {
     published: Arc<Published>,
     kept: Mutex<BTreeMap<LogIndex, KeptState>>,
@@ -24,7 +25,9 @@ pub struct Views {
 
 struct KeptState {
     state: Arc<State>,
+    /// How many clients share the view.
     clients: u32,
+    /// When a client last used the view.
     used: Instant,
 }
 
@@ -37,9 +40,11 @@ impl Views {
     /// kept.
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
-        // Under the lock: whoever reclaims space finds either this view, or a state that is not newer.
+        // The state is read under the lock. The task that reclaims space reads the newest state, and then the views. So
+        // it either finds this view, or has read a state that is not newer than this one.
         let state = self.published.state();
-        let (at, is_full) = (state.applied(), kept.len() >= VIEWS_MAX);
+        let at = state.applied();
+        let is_full = kept.len() >= VIEWS_MAX;
         if is_full && !kept.contains_key(&at) {
             return None;
         }
