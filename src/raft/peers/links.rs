@@ -16,8 +16,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The addresses of the other nodes, and the connections to them.
 pub struct Peers {
     own: Identity,
+    /// The addresses from the configuration.
     pub configured: BTreeMap<NodeId, NodeAddress>,
     resolver: Resolver,
     links: Mutex<BTreeMap<(NodeId, Purpose), Link>>,
@@ -51,22 +53,23 @@ impl Peers {
         self.addresses_of(&self.metrics.membership())
     }
 
-    /// One of them.
+    /// The address of one member. `None`: the node is not a member, or its address is not known.
     pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         self.address(node, &self.metrics.membership().get_node(&node)?.address)
     }
 
-    /// The addresses of another membership.
+    /// The known addresses of the members of the given membership.
     pub fn addresses_of(&self, membership: &StoredMembership) -> BTreeMap<NodeId, SocketAddr> {
         let members = membership.nodes();
         members.filter_map(|(node, member)| Some((*node, self.address(*node, &member.address)?))).collect()
     }
 
-    /// The address of a node, by its entry in the membership. `None`: it is not an address, or its name has not been
-    /// resolved yet.
+    /// The address of a node for which the membership contains the text `in_membership`. If that text cannot be parsed,
+    /// the configured address is used. `None`: there is no address, or its name has not been resolved yet.
     pub fn address(&self, node: NodeId, in_membership: &str) -> Option<SocketAddr> {
-        let address = in_membership.parse().ok();
-        self.resolver.address(address.as_ref().or_else(|| self.configured.get(&node))?)
+        let parsed = in_membership.parse().ok();
+        let address = parsed.as_ref().or_else(|| self.configured.get(&node))?;
+        self.resolver.address(address)
     }
 
     /// The configured nodes whose addresses are known.
@@ -84,6 +87,7 @@ impl Peers {
         known.into_iter().filter(|(node, _)| Some(*node) != self.own.node).collect()
     }
 
+    /// The connection to a node for this purpose. It is replaced with a new one if the node's address has changed.
     pub fn link(&self, node: NodeId, address: SocketAddr, purpose: Purpose) -> Link {
         let mut links = self.links.lock();
         match links.get(&(node, purpose)) {
@@ -96,7 +100,7 @@ impl Peers {
         }
     }
 
-    /// Send a request, and wait for the header and the body of the response.
+    /// Send a request of this kind, and wait at most `time` for the response. Returns its header and its body.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         (node, address): (NodeId, SocketAddr),
@@ -104,13 +108,13 @@ impl Peers {
         request: &Q,
         time: Duration,
     ) -> io::Result<(A, Bytes)> {
-        // These do not wait for large messages.
+        // Urgent requests use the control connection, where they do not wait behind large messages.
         let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE | messages::COVERED | messages::HORIZON);
         let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await
     }
 
-    /// A message of a leader has arrived. It may be of a former leader.
+    /// Note that a message of a leader has arrived. The sender may be a former leader.
     pub fn heard_leader(&self) {
         *self.leader_heard.lock() = Some(Instant::now());
     }

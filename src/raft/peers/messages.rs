@@ -1,7 +1,10 @@
 //! The messages between nodes: kinds 1 to 63.
 //!
-//! A header is a format byte and bincode. The body of AppendEntries contains the bodies of its entries in order. The
-//! body of SnapshotItems contains the items, each after its length (u32, little endian).
+//! A message has a kind, a header and a body. The header is a format byte and a value in bincode. The body carries bulk
+//! data, and is empty for most kinds. For [`APPEND`], it contains the bodies of the entries in order. For
+//! [`SNAPSHOT_ITEMS`], it contains the items of a snapshot, each after its length (u32, little endian).
+//!
+//! The comment of each kind names the header of the request, and that of the response.
 
 use crate::base::payload::{self, StoredMeta, StoredVote};
 use crate::base::types::*;
@@ -14,48 +17,50 @@ use openraft::raft::AppendError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::ops::Range;
 
-/// [`Append`]; the response is [`Appended`].
+/// Entries, or a heartbeat. Request: [`Append`]. Response: [`Appended`].
 pub const APPEND: u8 = 1;
-/// [`VoteRequest`]; the response is [`VoteAnswer`].
+/// Asks for a vote. Request: [`VoteRequest`]. Response: [`VoteAnswer`].
 pub const VOTE: u8 = 2;
+/// Asks whether the receiver would grant a vote. Request and response are those of [`VOTE`].
 pub const PRE_VOTE: u8 = 3;
-/// [`Transfer`]; the response is [`Transferred`].
+/// Transfers leadership. Request: [`Transfer`]. Response: [`Transferred`].
 pub const TRANSFER: u8 = 4;
-/// [`SnapshotBegin`]: begin a transfer of a snapshot. The response to this and to the next three is [`Progress`].
+/// Begins the transfer of a snapshot. Request: [`SnapshotBegin`]. Response: [`Progress`].
 pub const SNAPSHOT_BEGIN: u8 = 5;
-/// [`SnapshotItems`]: the next items.
+/// The next items of a snapshot. Request: [`SnapshotItems`]. Response: [`Progress`].
 pub const SNAPSHOT_ITEMS: u8 = 6;
-/// The number of the transfer: all items were sent.
+/// Says that all items were sent. Request: the number of the transfer. Response: [`Progress`].
 pub const SNAPSHOT_END: u8 = 7;
-/// The number of the transfer: asks for the progress.
+/// Asks whether a snapshot is installed yet. Request: the number of the transfer. Response: [`Progress`].
 pub const SNAPSHOT_PROGRESS: u8 = 8;
-/// The indexes of entries. The response has a [`FetchedBody`] for each, in order, and fewer if the frame is full.
+/// Request: the indexes of entries. Response: a [`FetchedBody`] for each, in order, and fewer if the frame is full.
 pub const FETCH_BODIES: u8 = 9;
-/// A range of indexes. The response has the applied ones of these entries ([`pack`]), the first of them if the frame is
-/// full.
+/// Request: a range of indexes. Response: those of its entries that the receiver has applied ([`pack`]), and only the
+/// first ones if the frame is full.
 pub const FETCH_ENTRIES: u8 = 10;
-/// The index of an entry. The response is the state's hash after it; `None`: not applied yet, or no longer kept.
+/// Request: the index of an entry. Response: the state's hash after that entry, or `None` if the entry is not applied
+/// yet or the hash is no longer kept.
 pub const HASH_AT: u8 = 11;
-/// The next items of the receiver's state, by sequence number; 0 starts again. The response is [`FetchedState`] and the
-/// items.
+/// Asks for the next items of the receiver's state. Request: a sequence number, where 0 starts again. Response:
+/// [`FetchedState`], with the items as its body.
 pub const FETCH_STATE: u8 = 12;
-/// The membership that the sender knows. The response contains that of the receiver. The handshake has exchanged the
-/// rest.
+/// Asks for admission. Request: the membership that the sender knows. Response: the membership that the receiver knows.
+/// The handshake of the connection has exchanged all else that admission needs.
 pub const INTRODUCE: u8 = 13;
-/// The newest format of the state that the sender reads. The response contains that of the receiver.
+/// Request: the newest format of the state that the sender reads. Response: the newest one that the receiver reads.
 pub const FORMAT_READ: u8 = 14;
-/// A term. The response is the cluster time now, if it has advanced since the last stamp, which is of this term;
-/// `None`: unknown.
+/// Request: the term of the last stamp. Response: what the cluster time would be now if it had advanced since that
+/// stamp, or `None` if the receiver does not know.
 pub const TIME_PASSED: u8 = 15;
-/// [`LeaseRequest`], from a node with readers to the leader. The response is [`LeaseAnswer`].
+/// From a node with readers to the leader. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
-/// To a data node: an index that its snapshot should reach. The response is the index of its newest snapshot.
+/// To a data node. Request: an index that its snapshot should reach. Response: the index of its newest snapshot.
 pub const COVERED: u8 = 17;
-/// To a witness: a committed horizon. The response is empty.
+/// To a witness. Request: a committed horizon. The response is empty.
 pub const HORIZON: u8 = 18;
-/// The indexes of entries. The response has those that are applied, and to whose bodies no file refers.
+/// Request: the indexes of entries. Response: those of them that are applied, and to whose bodies no file refers.
 pub const DEAD_BODIES: u8 = 19;
-/// The index of an entry. The response is the disk space, in bytes, of the live bodies from there on.
+/// Request: the index of an entry. Response: the disk space, in bytes, of the live bodies from that entry on.
 pub const LIVE_BYTES: u8 = 20;
 
 /// A message with this header.
@@ -63,24 +68,29 @@ pub fn message<T: Serialize>(kind: u8, header: &T, body: Bytes) -> Result<Messag
     Ok(Message { kind, header: payload::encode_formatted("message", header)?, body })
 }
 
-/// The same for a response. One that cannot be encoded becomes a refusal.
+/// A response with this header and no body. If the header cannot be encoded, the response is a refusal.
 pub fn answer<T: Serialize>(kind: u8, answer: &T) -> Message {
     message(kind, answer, Bytes::new()).unwrap_or_else(|e| Message::refused(e.to_string()))
 }
 
+/// Decode the header of a message.
 pub fn header<T: DeserializeOwned>(message: &Message) -> Result<T, CodecError> {
     payload::decode_formatted("message", &message.header)
 }
 
+/// Raft's AppendEntries request.
 #[derive(Serialize, Deserialize)]
 pub struct Append {
+    /// The sender's term and id.
     vote: StoredVote,
+    /// The entry that precedes `entries`.
     previous: Option<EntryId>,
+    /// The last entry that the follower may apply.
     commit: Option<EntryId>,
     entries: Vec<PackedEntry>,
 }
 
-/// An entry. The body of the message contains its body.
+/// An entry without its body, which is in the body of the message.
 #[derive(Serialize, Deserialize)]
 pub struct PackedEntry {
     pub id: EntryId,
@@ -111,19 +121,24 @@ pub enum AppendAnswer {
     Success,
     /// The entry before the first one is not in the log.
     Conflict,
+    /// The follower has this later vote, so the sender no longer leads.
     HigherVote(StoredVote),
     /// The entries were not accepted, because the disk is full.
     Full,
 }
 
+/// Raft's RequestVote request.
 #[derive(Serialize, Deserialize)]
 pub struct VoteRequest {
+    /// The candidate's term and id.
     pub vote: StoredVote,
+    /// The last entry in the candidate's log.
     pub last: Option<EntryId>,
     /// The leader has handed over to the sender, so voters need not wait until they have stopped trusting it.
     pub transfer: bool,
 }
 
+/// The response to a [`VoteRequest`], with the voter's own vote and last entry.
 #[derive(Serialize, Deserialize)]
 pub struct VoteAnswer {
     pub vote: StoredVote,
@@ -131,6 +146,7 @@ pub struct VoteAnswer {
     pub granted: bool,
 }
 
+/// The leader `from`, whose log ends with `last`, transfers leadership to the node `to`.
 #[derive(Serialize, Deserialize)]
 pub struct Transfer {
     pub from: StoredVote,
@@ -138,12 +154,14 @@ pub struct Transfer {
     pub last: Option<EntryId>,
 }
 
-/// Earlier releases also have responses with the reason why a transfer was refused. The sender has no use for it.
+/// The response to a [`Transfer`]. Earlier releases have further variants, with the reason why a transfer was refused.
+/// The sender has no use for that reason.
 #[derive(Serialize, Deserialize)]
 pub enum Transferred {
     Accepted,
 }
 
+/// The first message of the transfer of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotBegin {
     /// Identifies this transfer among those of the sender's process.
@@ -152,20 +170,22 @@ pub struct SnapshotBegin {
     pub meta: StoredMeta,
 }
 
+/// The header of a message whose body contains items of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotItems {
     pub transfer: u64,
-    /// Begins with 0.
+    /// Counts these messages within the transfer, from 0.
     pub sequence: u64,
 }
 
 /// The progress of the receiver of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// No release reads the number.
+    /// The install is in progress. No release reads the number.
     Working {
         bodies_fetched: u64,
     },
+    /// The transfer is over, and this is the receiver's vote. If it is higher than the sender's, nothing was installed.
     Installed {
         vote: StoredVote,
     },
@@ -174,16 +194,18 @@ pub enum Progress {
     },
 }
 
+/// What a peer has found for one requested body.
 #[derive(Serialize, Deserialize)]
 pub enum FetchedBody {
-    /// The next `length` bytes of the message's body.
+    /// The requested body is the next `length` bytes of the message's body.
     Here { length: u32 },
-    /// No file refers to it in the committed state at index `at`.
+    /// No file refers to the body in the committed state at index `at`.
     Dead { at: u64 },
-    /// It is missing or damaged.
+    /// The body is missing or damaged.
     Unreadable { why: String },
 }
 
+/// The header of a response to [`FETCH_STATE`].
 #[derive(Serialize, Deserialize)]
 pub struct FetchedState {
     pub meta: StoredMeta,
@@ -191,7 +213,7 @@ pub struct FetchedState {
     pub ended: bool,
 }
 
-/// What the sender has heard, and that it wants a lease.
+/// A node reports what it has heard, and asks for a lease or returns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaseRequest {
     /// Identifies the sender's process among those of its node.
@@ -204,6 +226,7 @@ pub struct LeaseRequest {
     pub ends: bool,
 }
 
+/// The lease that the leader of `term` grants. The default value grants none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeaseAnswer {
     pub term: u64,
@@ -218,7 +241,7 @@ pub fn appended(answer: AppendAnswer, disk: DiskReport) -> Message {
     self::answer(APPEND, &Appended { answer, disk })
 }
 
-/// Add a report to such a response, if there is one.
+/// Add the follower's report of what it has heard, if there is one, to the response to an append.
 pub fn with_report(response: Message, report: Option<LeaseRequest>) -> Message {
     let body = report.and_then(|report| payload::encode_formatted("report", &report).ok());
     Message { body: body.unwrap_or_default(), ..response }
@@ -226,11 +249,16 @@ pub fn with_report(response: Message, report: Option<LeaseRequest>) -> Message {
 
 /// The report in a response to an append.
 pub fn report(response: &Message) -> Option<LeaseRequest> {
-    (!response.body.is_empty()).then(|| payload::decode_formatted("report", &response.body).ok())?
+    if response.body.is_empty() {
+        return None;
+    }
+    payload::decode_formatted("report", &response.body).ok()
 }
 
+/// Encode openraft's request as a message.
 pub fn append_message(request: &AppendRequest) -> Result<Message, CodecError> {
-    let (entries, bodies) = pack(request.entries.iter().map(payload::to_stored).collect::<Result<_, _>>()?)?;
+    let stored = request.entries.iter().map(payload::to_stored).collect::<Result<_, _>>()?;
+    let (entries, bodies) = pack(stored)?;
     let append = Append {
         vote: request.vote.into(),
         previous: request.prev_log_id.map(entry_id),
@@ -240,6 +268,7 @@ pub fn append_message(request: &AppendRequest) -> Result<Message, CodecError> {
     message(APPEND, &append, bodies)
 }
 
+/// Decode a message as openraft's request.
 pub fn append_request(message: &Message) -> Result<AppendRequest, CodecError> {
     let append: Append = header(message)?;
     let entries = unpack(append.entries, message.body.clone())?;
@@ -268,11 +297,12 @@ pub fn pack(stored: Vec<log::Entry>) -> Result<(Vec<PackedEntry>, Bytes), CodecE
     Ok((entries, joined(bodies)))
 }
 
-/// The entries with their bodies, which are not copied.
+/// The reverse of [`pack`]. The bodies are not copied.
 pub fn unpack(packed: Vec<PackedEntry>, mut bodies: Bytes) -> Result<Vec<log::Entry>, CodecError> {
     let mut entries = Vec::with_capacity(packed.len());
     for PackedEntry { id, command, body_length } in packed {
-        entries.push(log::Entry { id, command, body: Body::Bytes(take(&mut bodies, body_length as usize)?) });
+        let body = Body::Bytes(take(&mut bodies, body_length as usize)?);
+        entries.push(log::Entry { id, command, body });
     }
     taken(&bodies)?;
     Ok(entries)
@@ -315,7 +345,8 @@ impl From<AppendResult> for AppendAnswer {
 }
 
 impl AppendAnswer {
-    /// The result for openraft, of a request with the entries after `previous` up to `last`. `Err`: there is none.
+    /// Convert the answer for openraft. The request had the entries after `previous`, up to `last`. `Err`: openraft has
+    /// no result for this answer, and the text says what is wrong with the follower.
     pub fn result(self, previous: Option<LogId>, last: Option<LogId>) -> Result<AppendResult, &'static str> {
         match (self, previous) {
             (AppendAnswer::Success, _) => Ok(Ok(last)),
@@ -347,7 +378,7 @@ pub fn items(mut body: Bytes) -> Result<Vec<Bytes>, CodecError> {
     Ok(items)
 }
 
-/// Whether a request or a response can be decoded.
+/// For fuzz tests: whether a request or a response can be decoded.
 pub fn is_sound(message: &Message) -> bool {
     fn is<T: DeserializeOwned>(message: &Message) -> bool {
         header::<T>(message).is_ok()
