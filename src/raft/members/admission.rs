@@ -10,11 +10,19 @@
 //! election needs a majority anyway. The process accepts entries from a leader before that: what it acknowledges now is
 //! on its disk.
 //!
-//! Which majority? The members may have changed while the node was down, and the members that it knows may no longer
-//! exist. So both sides of an introduction send the membership that they know, and a majority of the newest one is
-//! enough, or one of its own. The node may know two memberships of its own, because the last one in its log may never
-//! have been committed. Either is enough. A node that is the only voter, as far as it knows, first waits for a short
-//! time: if there are other members by now, they connect to it regularly.
+//! A process asks for admission by *introducing* itself to a member. The member checks the process in the handshake of
+//! the connection, so any response means that the process is admitted.
+//!
+//! Which majority counts? The members may have changed while the node was down, and the members that it knows may no
+//! longer exist. So both sides of an introduction send the membership that they know. A majority of any of these is
+//! enough:
+//!
+//! * the newest membership that the node has heard of;
+//! * the last membership in its own log;
+//! * the last membership that it knows to be committed, because the last one in its log may never have been committed.
+//!
+//! A node that is the only voter, as far as it knows, first waits for a short time: if there are other members by now,
+//! they connect to it regularly.
 
 use super::voters::Voters;
 use crate::base::payload::MembersAt;
@@ -47,8 +55,12 @@ const LISTEN_TIME: Duration = Duration::from_millis(1200);
 /// How long one introduction may take.
 const ASK_TIME: Duration = Duration::from_secs(1);
 
-/// The incarnation and the run of a process.
-type Process = (u64, u64);
+/// One start of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Process {
+    incarnation: u64,
+    run: u64,
+}
 
 /// Which processes this node admits, and which members have admitted this process.
 #[derive(Default)]
@@ -56,11 +68,13 @@ pub struct AdmissionControl {
     pub metrics: SharedMetrics,
     /// Empty until the state is loaded. Until then every process is admitted.
     pub published: OnceLock<Arc<Published>>,
-    /// Each node's latest process, and when it has first appeared here. A leader has compared it with the former one.
+    /// Each node's latest process, and when that process first connected here. See [`AdmissionControl::check_log_end`].
     compared: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
+    /// Set when a majority has admitted this process.
     admitted: SetOnce<()>,
+    /// The nodes that have admitted this process so far.
     admitted_by: Mutex<BTreeSet<NodeId>>,
     /// The newest membership that another node has sent.
     received: Mutex<Arc<StoredMembership>>,
@@ -69,8 +83,8 @@ pub struct AdmissionControl {
 impl AdmissionCheck for AdmissionControl {
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         let Some(published) = self.published.get() else { return Ok(()) };
-        let admitted = published.state().fit(node, &node_start(start));
-        admitted.and_then(|()| self.compare(node, start)).map_err(rejection)
+        published.state().fit(node, &node_start(start)).map_err(rejection)?;
+        self.check_log_end(node, start).map_err(rejection)
     }
 
     fn expelled(&self, rejection: Rejection) {
@@ -100,21 +114,29 @@ impl AdmissionControl {
         self.compared.lock().get(&node).map(|(_, at)| *at)
     }
 
-    /// The replicated state shows some seconds late how far a node's log reaches. The leader knows it at once. A
-    /// process is compared only when it first appears, because its log grows later.
-    fn compare(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
-        let (mut compared, run) = (self.compared.lock(), (start.incarnation, start.run));
-        // A process that is still opening its log does not know how far it reaches. It connects again later.
-        if compared.get(&node).is_some_and(|(latest, _)| *latest == run) || start.log_end == u64::MAX {
+    /// Reject a process whose log ends before an entry that its node has acknowledged.
+    ///
+    /// The replicated state reveals such a log too, but lags by some seconds. The leader knows at once what a node has
+    /// acknowledged. A process is checked only when it first appears, because its log grows beyond `start.log_end`
+    /// later.
+    fn check_log_end(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
+        let process = Process { incarnation: start.incarnation, run: start.run };
+        let mut compared = self.compared.lock();
+        let latest = compared.get(&node).map(|(latest, _)| *latest);
+        // A process that is still opening its log does not know how far the log reaches. It connects again later.
+        let is_opening_log = start.log_end == u64::MAX;
+        if latest == Some(process) || is_opening_log {
             return Ok(());
         }
+
         let known = self.acknowledged_by(node);
         if start.log_end < known {
             return Err(RejectionReason::OldLog { node, found: start.log_end, known });
         }
-        // A late message of an earlier process must not cause another comparison of the later one.
-        if compared.get(&node).is_none_or(|(latest, _)| latest.0 <= run.0) {
-            compared.insert(node, (run, Instant::now()));
+
+        // A late message of an earlier process must not cause another check of the later one.
+        if latest.is_none_or(|latest| latest.incarnation <= process.incarnation) {
+            compared.insert(node, (process, Instant::now()));
         }
         Ok(())
     }
@@ -124,18 +146,21 @@ impl AdmissionControl {
     fn acknowledged_by(&self, node: NodeId) -> u64 {
         let metrics = self.metrics.now();
         let committed = metrics.cluster_committed.map_or(0, |id| id.index);
-        let matched = metrics.replication.filter(|_| node != metrics.id);
-        let matched = matched.and_then(|matched| matched.get(&node).copied().flatten());
+        let followers = metrics.replication.filter(|_| node != metrics.id);
+        let matched = followers.and_then(|followers| followers.get(&node).copied().flatten());
         matched.map_or(0, |id| id.index.min(committed))
     }
 
-    /// Introduce this process to all members at once, again and again, until enough have admitted it. `false`: it is
-    /// rejected.
+    /// Introduce this process to all members at once, again and again, until enough have admitted it. Returns `false`
+    /// if the process is rejected.
     ///
     /// Calls that are still in progress are dropped on return. This is necessary: a call that is no longer polled keeps
     /// its place in the queue of its connection, and blocks all later ones.
     pub async fn be_admitted(&self, peers: &Peers, own: NodeId) -> bool {
-        let (begun, mut calls, mut called) = (Instant::now(), FuturesUnordered::new(), BTreeSet::from([own]));
+        let begun = Instant::now();
+        let mut calls = FuturesUnordered::new();
+        // The nodes that need no new call, because one is in progress. This node never needs one.
+        let mut called = BTreeSet::from([own]);
         self.admitted_by.lock().insert(own);
         while !self.rejected.initialized() {
             if self.may_vote(peers, own, begun.elapsed()) {
@@ -145,51 +170,59 @@ impl AdmissionControl {
             }
             let admitted_by = self.admitted_by.lock().clone();
             for (node, address) in self.nodes(peers) {
-                if !admitted_by.contains(&node) && called.insert(node) {
-                    calls.push(async move {
-                        self.introduce(peers, node, address).await;
-                        tokio::time::sleep(ASK_EVERY).await;
-                        node
-                    });
+                if admitted_by.contains(&node) || called.contains(&node) {
+                    continue;
                 }
+                called.insert(node);
+                calls.push(async move {
+                    self.introduce(peers, node, address).await;
+                    tokio::time::sleep(ASK_EVERY).await;
+                    node
+                });
             }
             tokio::select! {
-                Some(node) = calls.next() => drop(called.remove(&node)),
+                Some(node) = calls.next() => {
+                    called.remove(&node);
+                }
                 () = tokio::time::sleep(ASK_EVERY) => {}
             }
         }
         false
     }
 
-    /// Introduce this process to one member after the other.
+    /// After the admission, keep introducing this process to one member after the other ([`CALL_EVERY`]).
     pub async fn stay_known(&self, peers: &Peers, own: NodeId) -> Infallible {
         let mut last = own;
         loop {
             tokio::time::sleep(CALL_EVERY).await;
             let nodes = self.nodes(peers);
-            let next = nodes.range(last + 1..).chain(&nodes).find(|(node, _)| **node != own);
+            let mut round_robin = nodes.range(last + 1..).chain(&nodes);
+            let next = round_robin.find(|(node, _)| **node != own);
             let Some((&node, &address)) = next else { continue };
             last = node;
             self.introduce(peers, node, address).await;
         }
     }
 
-    /// A response means that the other node has admitted this process.
+    /// Introduce this process to one node. A response means that the node has admitted this process.
     async fn introduce(&self, peers: &Peers, node: NodeId, address: SocketAddr) {
         match peers.ask((node, address), INTRODUCE, &self.introduction(), ASK_TIME).await {
             Ok((introduction, _)) => {
-                let received = self.receive(node, introduction);
-                received.unwrap_or_else(|e| tracing::warn!("cannot decode the membership of node {node}: {e}"));
+                if let Err(e) = self.receive(node, introduction) {
+                    tracing::warn!("cannot decode the membership of node {node}: {e}");
+                }
             }
             Err(e) => tracing::debug!("not admitted by node {node}: {e}"),
         }
     }
 
+    /// What this node sends in an introduction, and in the response to one: its membership.
     pub fn introduction(&self) -> MembersAt {
         MembersAt::from(&*self.metrics.membership())
     }
 
-    /// A node that introduces itself has checked this process before.
+    /// Handle another node's introduction, or its response to ours. In both cases that node has checked this process in
+    /// the handshake, and so has admitted it.
     pub fn receive(&self, from: NodeId, introduction: MembersAt) -> Result<(), CodecError> {
         self.admitted_by.lock().insert(from);
         let membership: StoredMembership = introduction.try_into()?;
@@ -202,7 +235,8 @@ impl AdmissionControl {
 
     /// The newest membership that is known here.
     pub fn newest_membership(&self) -> Arc<StoredMembership> {
-        let (own, received) = (self.metrics.membership(), self.received.lock());
+        let own = self.metrics.membership();
+        let received = self.received.lock();
         if received.log_id() > own.log_id() { received.clone() } else { own }
     }
 
@@ -212,14 +246,18 @@ impl AdmissionControl {
         if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }
     }
 
+    /// Whether enough nodes have admitted this process, which has asked for the time `waited`.
     fn may_vote(&self, peers: &Peers, own: NodeId, waited: Duration) -> bool {
         let metrics = self.metrics.now();
-        let (last, committed) = (metrics.membership_config, metrics.committed_membership_config);
-        let is_first = Voters::of(&last).is_empty();
-        let known = [last, committed, self.newest_membership()];
-        let known = known.map(|known| KnownVoters { entry: *known.log_id(), voters: Voters::of(&known) });
-        let mut known: Vec<KnownVoters> = known.into_iter().filter(|known| !known.voters.is_empty()).collect();
-        if is_first {
+        let has_no_membership = Voters::of(&metrics.membership_config).is_empty();
+        let memberships = [metrics.membership_config, metrics.committed_membership_config, self.newest_membership()];
+        let mut known: Vec<KnownVoters> = memberships
+            .into_iter()
+            .map(|membership| KnownVoters { entry: *membership.log_id(), voters: Voters::of(&membership) })
+            .filter(|known| !known.voters.is_empty())
+            .collect();
+        // Before this node has a membership, the configured nodes count as voters.
+        if has_no_membership {
             let configured = peers.configured.keys().copied().collect();
             known.push(KnownVoters { entry: None, voters: Voters::from([configured]) });
         }
@@ -233,8 +271,8 @@ struct KnownVoters {
     voters: Voters,
 }
 
-/// A majority of any known membership is enough. A membership in which this process is the only voter counts late, and
-/// only if it is the newest.
+/// Whether a majority of any known membership has admitted this process. A membership in which this node is the only
+/// voter counts only after [`LISTEN_TIME`], and only if it is the newest.
 fn is_admitted(known: &[KnownVoters], own: NodeId, admitted_by: &BTreeSet<NodeId>, waited: Duration) -> bool {
     let newest = known.iter().map(|known| known.entry).max().flatten();
     known.iter().any(|KnownVoters { entry, voters }| {
@@ -250,6 +288,7 @@ pub fn node_start(start: &Start) -> NodeStart {
     NodeStart { instance: instance.as_u128(), incarnation, run, log_end: LogIndex(log_end) }
 }
 
+/// A rejection for this reason, with advice for the operator.
 fn rejection(reason: RejectionReason) -> Rejection {
     let removed = matches!(reason, RejectionReason::Removed { .. });
     let advice = match reason {

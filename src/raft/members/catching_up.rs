@@ -1,7 +1,7 @@
-//! How far the members are that lack much data, and how long they will need.
+//! The progress of members that are catching up: how much data they lack, and how long they will need for it.
 //!
-//! A node knows this of itself while it fetches the bodies of a snapshot. The leader knows it of those that lack
-//! entries.
+//! There are two sources. A node that installs a snapshot knows how many bytes of bodies it must still fetch. The
+//! leader knows how many bytes of entries each follower lacks.
 
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
@@ -9,55 +9,69 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// A member catches up from when it lacks so many bytes of committed entries, until it lacks less than the next number.
+/// A member begins to count as catching up when it lacks so many bytes of committed entries.
 pub const BEHIND_BYTES: u64 = 16 << 20;
+/// A member has caught up when it lacks fewer bytes than this.
 pub const CLOSE_BYTES: u64 = 4 << 20;
 
+/// The progress of one member that is catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CatchUp {
     /// The most that the member has lacked.
     pub total_bytes: u64,
     pub remaining_bytes: u64,
-    /// At the average speed since then. `None`: it has gained nothing yet.
+    /// An estimate from the average speed since the member lacked most. `None`: it has gained nothing yet.
     pub remaining_seconds: Option<u64>,
 }
 
+/// The members that are catching up, as far as this node knows.
 #[derive(Default)]
-pub struct CatchingUp(Mutex<BTreeMap<NodeId, Backlog>>);
+pub struct CatchingUp {
+    backlogs: Mutex<BTreeMap<NodeId, Backlog>>,
+}
 
+/// What one member lacks, in bytes.
 struct Backlog {
+    /// When the member lacked `total`, the most so far.
     since: Instant,
     total: u64,
     remaining: u64,
 }
 
-/// Ends the report about a member when it is dropped.
-pub struct Copying<'a>(&'a CatchingUp, NodeId);
+/// Records the progress of this node while it fetches bodies. Dropping it removes the node's backlog.
+pub struct Copying<'a> {
+    catching_up: &'a CatchingUp,
+    own: NodeId,
+}
 
 impl CatchingUp {
     pub fn all(&self) -> BTreeMap<NodeId, CatchUp> {
-        self.0.lock().iter().map(|(node, backlog)| (*node, backlog.report())).collect()
+        self.backlogs.lock().iter().map(|(node, backlog)| (*node, backlog.report())).collect()
     }
 
     pub fn begin_copy(&self, own: NodeId) -> Copying<'_> {
-        Copying(self, own)
+        Copying { catching_up: self, own }
     }
 
-    /// `lags`: the bytes that each other member lacks. Those that are not named are forgotten.
+    /// Record how many bytes each other member lacks. Members that are not in `lags`, or have caught up, are forgotten.
     pub fn note_lags(&self, own: NodeId, lags: &BTreeMap<NodeId, u64>) {
-        self.0.lock().retain(|node, _| *node == own || lags.get(node) >= Some(&CLOSE_BYTES));
+        let still_lags = |node: &NodeId| lags.get(node).is_some_and(|bytes| *bytes >= CLOSE_BYTES);
+        self.backlogs.lock().retain(|node, _| *node == own || still_lags(node));
         for (node, bytes) in lags {
-            if *bytes >= BEHIND_BYTES || self.0.lock().contains_key(node) {
+            if *bytes >= BEHIND_BYTES || self.backlogs.lock().contains_key(node) {
                 self.note(*node, *bytes);
             }
         }
     }
 
+    /// Record what a member lacks now. If that is more than ever before, the estimate starts again.
     fn note(&self, node: NodeId, remaining: u64) {
-        let mut all = self.0.lock();
-        match all.get_mut(&node) {
+        let mut backlogs = self.backlogs.lock();
+        match backlogs.get_mut(&node) {
             Some(backlog) if remaining <= backlog.total => backlog.remaining = remaining,
-            _ => drop(all.insert(node, Backlog { since: Instant::now(), total: remaining, remaining })),
+            _ => {
+                backlogs.insert(node, Backlog { since: Instant::now(), total: remaining, remaining });
+            }
         }
     }
 }
@@ -73,12 +87,12 @@ impl Backlog {
 
 impl Copying<'_> {
     pub fn note(&self, remaining_bytes: u64) {
-        self.0.note(self.1, remaining_bytes);
+        self.catching_up.note(self.own, remaining_bytes);
     }
 }
 
 impl Drop for Copying<'_> {
     fn drop(&mut self) {
-        self.0.0.lock().remove(&self.1);
+        self.catching_up.backlogs.lock().remove(&self.own);
     }
 }

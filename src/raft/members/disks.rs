@@ -1,8 +1,8 @@
 //! How much space the disks of the members have, and what that means for commands.
 //!
-//! Each response to an append tells the leader how many bytes its sender can still write, and up to which entry that is
-//! counted. The leader subtracts the later entries of its log, and the commands in flight. It decides before it
-//! proposes a command that makes the tree grow ([`keelfs_fs::Command::grows`]):
+//! In each response to an append, a follower reports how many bytes it can still write, and which entry it had written
+//! last when it measured that. The leader subtracts the later entries of its log, and the commands in flight. It
+//! decides before it proposes a command that makes the tree grow ([`keelfs_fs::Command::grows`]):
 //!
 //! | its own disk | a majority has space | then |
 //! |---|---|---|
@@ -11,11 +11,13 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! All other commands are always proposed, and use the reserve ([`keelfs_log::FreeSpace`]). Above all these are
-//! deletions, so that a full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until
-//! there is space or another node leads. A follower without space accepts entries until only the last segment of its
-//! reserve is left. Then it reports this instead of accepting them. It continues to vote, and catches up when it has
-//! space again, or has freed the data of the files that were deleted in the meantime.
+//! All other commands are always proposed, and use the *reserve*: space that the log has set aside for a full disk
+//! ([`keelfs_log::FreeSpace`]). Above all these commands are deletions, so that a full cluster can be emptied. If a
+//! leader's reserve is used up too, it proposes nothing until there is space or another node leads.
+//!
+//! A follower without space accepts entries until only the last segment of its reserve is left. Then it reports this
+//! instead of accepting them. It continues to vote, and catches up when it has space again, or has freed the data of
+//! the files that were deleted in the meantime.
 //!
 //! While a witness is full, a node that is far behind counts as full too. Otherwise entries would use up the reserve of
 //! the witness, and nothing could be committed until that node has caught up.
@@ -45,7 +47,7 @@ pub const RECORD_BYTES: usize = 168;
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The space that only votes may use.
 const VOTES_BYTES: u64 = 1 << 20;
-/// A leader sends refused entries again within this time.
+/// A follower counts as lagging for so long after it has refused entries. The leader sends them again within this time.
 const LAGGING_TIME: Duration = Duration::from_secs(10);
 /// How long a measurement of the own disk is used.
 const MEASURE_AGAIN: Duration = Duration::from_millis(50);
@@ -77,29 +79,38 @@ enum DiskState {
 pub struct Disks {
     own: NodeId,
     log: Log,
+    /// The last measurement of this node's disk, and its time.
     measured: Mutex<Option<(Instant, FreeSpace)>>,
     /// Bytes of entries that were accepted from a leader and may not be written yet.
     accepted: AtomicU64,
     known: Mutex<KnownSpace>,
+    /// Notified when this node has had no space for data of the leader.
     shortage: Notify,
 }
 
 #[derive(Default)]
 struct KnownSpace {
+    /// The last report of each peer, and when it arrived.
     peers: BTreeMap<NodeId, (Instant, DiskReport)>,
     witnesses: BTreeSet<NodeId>,
     /// When this node last refused entries.
     refused: Option<Instant>,
     /// Since when this node, as the leader, tries to transfer leadership.
     transferring: Option<Instant>,
-    /// Since when this node decides as the leader.
+    /// When this node made its first decision as the leader.
     deciding: Option<Instant>,
 }
 
 impl Disks {
     pub fn new(own: NodeId, log: Log) -> Disks {
-        let (measured, known) = (Mutex::default(), Mutex::default());
-        Disks { own, log, measured, accepted: AtomicU64::new(0), known, shortage: Notify::new() }
+        Disks {
+            own,
+            log,
+            measured: Mutex::default(),
+            accepted: AtomicU64::new(0),
+            known: Mutex::default(),
+            shortage: Notify::new(),
+        }
     }
 
     /// The space on this node's disk.
@@ -115,13 +126,14 @@ impl Disks {
         }
     }
 
-    /// For the leader. The last written entry is read first, so that entries written meanwhile are counted twice, not
-    /// missed.
+    /// What this node reports to the leader about its disk. The last written entry is read before the free space, so
+    /// that the leader counts entries that are written meanwhile twice, and does not miss them.
     pub fn report(&self) -> DiskReport {
         let durable = self.log.state().durable.map_or(0, |id| id.index);
         DiskReport { free: self.free_space().free, durable }
     }
 
+    /// Record the report of a peer.
     pub fn receive(&self, node: NodeId, report: DiskReport) {
         self.known.lock().peers.insert(node, (Instant::now(), report));
     }
@@ -134,13 +146,14 @@ impl Disks {
         self.free_space().free < FULL_BYTES
     }
 
-    /// Whether users find the disk full. Their own write is in flight when the leader decides about it.
+    /// Whether users find the disk full. That happens a little before [`Disks::is_full`], because a user's write
+    /// already counts as in flight when the leader decides about it.
     pub fn refuses_writes(&self) -> bool {
         self.free_space().free < FULL_BYTES + BODY_BYTES_MAX as u64
     }
 
-    /// Whether this node, as the leader, must not append any more, with so many bytes in flight. The rest is for votes,
-    /// and for the few entries that Raft itself creates.
+    /// Whether even the reserve is used up, with so many bytes in flight, so that this leader must not append any more.
+    /// What remains is for votes, and for the few entries that Raft itself creates.
     pub fn is_exhausted(&self, in_flight: u64) -> bool {
         self.free_space().all < VOTES_BYTES + in_flight
     }
@@ -149,9 +162,11 @@ impl Disks {
         self.free_space().free < NEAR_BYTES
     }
 
-    /// Accept so many bytes of entries, as a follower, if there is space for them and for those that are accepted and
-    /// not written yet. Entries without bodies free space, so they may use nearly all of the reserve. A heartbeat has
-    /// no bytes and needs no space. Keep the result until the entries are durable.
+    /// As a follower, reserve space for so many bytes of entries. `None`: they do not fit, together with the entries
+    /// that are accepted and not written yet. Keep the result until the entries are durable.
+    ///
+    /// Entries without bodies free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs
+    /// no space.
     pub fn accept(self: &Arc<Disks>, bytes: u64, with_bodies: bool) -> Option<Accepted> {
         let before = self.accepted.fetch_add(bytes, Ordering::AcqRel);
         let accepted = Accepted { disks: self.clone(), bytes };
@@ -159,8 +174,8 @@ impl Disks {
             return Some(accepted);
         }
         let space = self.free_space();
-        let space = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
-        let fits = before + bytes <= space;
+        let usable = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
+        let fits = before + bytes <= usable;
         self.known.lock().refused = (!fits).then(Instant::now);
         if !fits {
             self.note_shortage();
@@ -168,7 +183,7 @@ impl Disks {
         fits.then_some(accepted)
     }
 
-    /// This node had no space for entries or a snapshot of the leader.
+    /// Note that this node had no space for entries or a snapshot of the leader.
     pub fn note_shortage(&self) {
         self.shortage.notify_one();
     }
@@ -184,8 +199,7 @@ impl Disks {
             || self.known.lock().refused.is_some_and(|at| at.elapsed() < LAGGING_TIME)
     }
 
-    /// Decide about a command that makes the tree grow, with so many bytes in flight. For the leader. A new leader
-    /// assumes that disks without a report have space.
+    /// As the leader, decide about a command that makes the tree grow, with so many bytes in flight.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
         let has_full_witness = self.free_on_witnesses(in_flight) < FULL_BYTES;
         self.decide_by(voters, in_flight, |node, free| {
@@ -193,15 +207,18 @@ impl Disks {
         })
     }
 
-    /// The same, as if the witnesses had space.
+    /// Like [`Disks::decide`], but as if the witnesses had space.
     pub fn decide_for_data_nodes(&self, voters: &Voters, in_flight: u64) -> Decision {
         self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
     }
 
+    /// Decide with `is_full`, which gets a node and its free bytes.
     fn decide_by(&self, voters: &Voters, in_flight: u64, is_full: impl Fn(NodeId, u64) -> bool) -> Decision {
-        let is_new = self.known.lock().deciding.get_or_insert_with(Instant::now).elapsed() < SILENT_AFTER;
+        let deciding_since = *self.known.lock().deciding.get_or_insert_with(Instant::now);
+        let is_new_leader = deciding_since.elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {
-            None if is_new => DiskState::HasSpace,
+            // A new leader assumes that disks without a report have space.
+            None if is_new_leader => DiskState::HasSpace,
             None => DiskState::Silent,
             Some(bytes) if is_full(node, bytes) => DiskState::Full,
             Some(_) => DiskState::HasSpace,
@@ -213,6 +230,7 @@ impl Disks {
     pub fn begin_transfer(&self) -> bool {
         let mut known = self.known.lock();
         let since = &mut known.transferring;
+        // Begin a new attempt, unless one is in progress or has failed recently.
         if since.is_none_or(|since| since.elapsed() > 3 * TRANSFER_TIME) {
             *since = Some(Instant::now());
         }
@@ -223,15 +241,16 @@ impl Disks {
         self.known.lock().transferring.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
     }
 
-    /// This node does not lead.
+    /// Note that this node does not lead, and forget the times of its leadership.
     pub fn does_not_lead(&self) {
         let mut known = self.known.lock();
-        (known.transferring, known.deciding) = (None, None);
+        known.transferring = None;
+        known.deciding = None;
     }
 
     /// Whether the node has reported space on its disk.
     pub fn has_space(&self, node: NodeId) -> bool {
-        self.free_at(node, 0) >= Some(FULL_BYTES)
+        self.free_at(node, 0).is_some_and(|free| free >= FULL_BYTES)
     }
 
     /// The free bytes on the fullest disk, of this node and of the data nodes that respond.
@@ -253,7 +272,8 @@ impl Disks {
 
     /// Whether this peer lacks many committed entries.
     fn is_far_behind(&self, node: NodeId) -> bool {
-        let Some((_, DiskReport { durable, .. })) = self.known.lock().peers.get(&node).copied() else { return false };
+        let Some((_, report)) = self.known.lock().peers.get(&node).copied() else { return false };
+        let durable = report.durable;
         let uncommitted = self.log.bytes_since(self.log.committed().map_or(0, |id| id.index));
         let needs_snapshot = self.log.state().last_purged.is_some_and(|purged| purged.index > durable);
         needs_snapshot || self.log.bytes_since(durable).saturating_sub(uncommitted) >= BEHIND_BYTES
@@ -268,19 +288,24 @@ impl Disks {
         }
     }
 
-    /// The bytes that a node can write in addition to this log and the commands in flight. `None`: it is silent.
+    /// The bytes that a node can still write after it has stored this node's whole log and the commands in flight.
+    /// `None`: the node has not reported recently.
     fn free_at(&self, node: NodeId, in_flight: u64) -> Option<u64> {
         let report = if node == self.own {
             self.report()
         } else {
             let (at, report) = *self.known.lock().peers.get(&node)?;
-            (at.elapsed() < SILENT_AFTER).then_some(report)?
+            if at.elapsed() >= SILENT_AFTER {
+                return None;
+            }
+            report
         };
-        Some(report.free.saturating_sub(self.log.bytes_since(report.durable)).saturating_sub(in_flight))
+        let unwritten = self.log.bytes_since(report.durable);
+        Some(report.free.saturating_sub(unwritten).saturating_sub(in_flight))
     }
 }
 
-/// Entries that were accepted and may not be durable yet.
+/// The space for entries that were accepted and may not be durable yet. Dropping this releases the space.
 pub struct Accepted {
     disks: Arc<Disks>,
     bytes: u64,
@@ -292,13 +317,15 @@ impl Drop for Accepted {
     }
 }
 
+/// The table in the comment of this module.
 fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> Decision {
-    let able = voters.have_majority(|node| state(node) == DiskState::HasSpace);
-    let responding = voters.have_majority(|node| state(node) != DiskState::Silent);
-    match (state(own) == DiskState::HasSpace, able) {
+    let majority_has_space = voters.have_majority(|node| state(node) == DiskState::HasSpace);
+    let majority_responds = voters.have_majority(|node| state(node) != DiskState::Silent);
+    let leader_has_space = state(own) == DiskState::HasSpace;
+    match (leader_has_space, majority_has_space) {
         (true, true) => Decision::Propose,
         // Nothing can be committed now. The caller's timeout decides, as for all commands.
-        (true, false) if !responding => Decision::Propose,
+        (true, false) if !majority_responds => Decision::Propose,
         (false, true) => Decision::Transfer,
         _ => Decision::Refuse,
     }

@@ -1,17 +1,21 @@
-//! Downtime: how much time has passed since the last entry, while no cluster ran, or the cluster was at rest.
+//! Downtime: how much time has passed since the last entry, while no cluster ran, or the cluster was idle.
 //!
-//! Only leaders advance cluster time (`raft::clock`). Without one it stands still, and files that should have expired
-//! during a power failure would expire late by its whole length. So each node records the last cluster time that it has
-//! seen, with the time of its own wall clock. Before a leader stamps its first entry, it asks the voters what cluster
-//! time would be now, unless it has seen a stamp itself a moment ago. It continues from the latest time that a majority
-//! confirms. Nothing expires early as long as fewer than a majority of the clocks are wrong.
+//! Only leaders advance [cluster time](crate::base::clock), so without a leader it stands still. For example, a file is
+//! to expire in ten minutes, and the power fails for an hour. The file should expire when the cluster starts again, and
+//! not ten minutes later.
 //!
-//! A record is valid for one term only. Within a term cluster time passes like real time. Between two terms it may have
-//! stood still, and what was set in the later one would expire early by as much. So the leader names the term of the
-//! last stamp that it has applied, and nodes that have seen no stamp of that term do not answer. Cost: if all nodes
-//! stop within a second after an election, the downtime is not counted.
+//! So each node records the last cluster time that it has seen, with the time of its own wall clock. Before a leader
+//! stamps its first entry, it asks the voters what the cluster time would be now, unless it has seen a stamp itself a
+//! moment ago. It continues from the latest time that a majority confirms. Nothing expires early as long as fewer than
+//! a majority of the clocks are wrong.
 //!
-//! Nodes of an older version refuse the question, which counts as no answer.
+//! A record is valid for one term only. Within a term, cluster time passes like real time. Between two terms it may
+//! have stood still. A record of the earlier term would then give too late a time, and deadlines that were set in the
+//! later term would pass early. So the leader names the term of the last stamp that it has applied, and nodes that have
+//! seen no stamp of that term do not answer. Cost: if all nodes stop within a second after an election, the downtime is
+//! not counted.
+//!
+//! Nodes of an older release refuse the question, which counts as no answer.
 
 use crate::base::blocking::{blocking, io_error};
 use crate::base::clock::wall;
@@ -30,10 +34,12 @@ use std::time::{Duration, Instant};
 
 /// How often the last stamp is recorded.
 const RECORD_EVERY: Duration = Duration::from_secs(1);
-/// After a reboot the wall clock comes from a clock that counts whole seconds.
+/// After a reboot, the wall clock is set from a hardware clock that counts whole seconds. So it may be off by this
+/// much.
 const WALL_CLOCK_GRAIN: Duration = Duration::from_secs(1);
-/// If the wall clock moves by so much against the steady clock, somebody has set it.
+/// If the wall clock moves by so much against the monotonic clock, somebody has set it.
 const JUMP: Duration = Duration::from_millis(100);
+
 /// A cluster time, and when this node saw it.
 #[derive(Clone, Copy, Debug)]
 struct SeenStamp {
@@ -44,9 +50,9 @@ struct SeenStamp {
 
 #[derive(Clone, Copy, Debug)]
 enum SeenAt {
-    /// By the steady clock, in this process.
+    /// The stamp was seen by this process, at this time of the monotonic clock.
     Monotonic(Instant),
-    /// By the wall clock, before.
+    /// The stamp was seen by an earlier process, at this time since 1970.
     Wall(Duration),
 }
 
@@ -61,44 +67,62 @@ impl SeenStamp {
     }
 }
 
-/// The record on the disk.
+/// The content of the sidecar file `clock`: the last stamp that this node has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ClockRecord {
     term: u64,
     cluster: ClusterTime,
+    /// When the stamp was seen, since 1970.
     wall: Duration,
 }
 
-/// What this node knows of how time passes.
+/// The record that was last handed to the disk.
+#[derive(Clone, Copy)]
+struct SavedRecord {
+    record: ClockRecord,
+    /// The wall clock minus the monotonic clock at that time. It changes when somebody sets the wall clock.
+    clock_offset: Duration,
+}
+
+/// Remembers the last stamp that this node has seen, so that it can tell a new leader how much time has passed since.
 pub struct Downtime {
     log: Log,
     published: Arc<Published>,
-    /// The last entry in the log when this process started. Up to it, entries are applied long after they were stamped.
-    old: u64,
+    /// The last entry in the log when this process started. The entries up to it are applied long after they were
+    /// stamped, so they say nothing about the time.
+    last_at_start: u64,
     seen: Mutex<Option<SeenStamp>>,
-    /// The last record, and the offset between wall clock and steady clock at that time.
-    noted: Mutex<Option<(ClockRecord, Duration)>>,
-    begin: Instant,
+    saved: Mutex<Option<SavedRecord>>,
+    /// The zero of the monotonic clock in [`SavedRecord::clock_offset`].
+    started: Instant,
 }
 
 impl Downtime {
-    /// Must be made before Raft applies anything.
+    /// Must be called before Raft applies anything.
     pub fn new(log: Log, published: Arc<Published>) -> Downtime {
-        let noted = log.note().and_then(|note| payload::decode_formatted::<ClockRecord>("clock", &note).ok());
-        let seen = noted.map(|ClockRecord { term, cluster, wall }| SeenStamp { term, cluster, at: SeenAt::Wall(wall) });
-        let old = log.state().last.map_or(0, |last| last.index);
-        Downtime { log, published, old, seen: Mutex::new(seen), noted: Mutex::default(), begin: Instant::now() }
+        let record = log.note().and_then(|bytes| payload::decode_formatted::<ClockRecord>("clock", &bytes).ok());
+        let seen =
+            record.map(|ClockRecord { term, cluster, wall }| SeenStamp { term, cluster, at: SeenAt::Wall(wall) });
+        let last_at_start = log.state().last.map_or(0, |last| last.index);
+        Downtime {
+            log,
+            published,
+            last_at_start,
+            seen: Mutex::new(seen),
+            saved: Mutex::default(),
+            started: Instant::now(),
+        }
     }
 
     /// Record the last stamp from time to time.
     pub async fn run(&self, metrics: &SharedMetrics) -> Infallible {
         loop {
             until_next(RECORD_EVERY).await;
-            let Some((noted, durable)) = self.look(metrics.now().current_term) else { continue };
+            let Some((record, durable)) = self.observe(metrics.now().current_term) else { continue };
             let log = self.log.clone();
             let written = blocking(move || {
-                let note = payload::encode_formatted("clock", &noted).map_err(io_error)?;
-                log.write_note(&note, durable)
+                let bytes = payload::encode_formatted("clock", &record).map_err(io_error)?;
+                log.write_note(&bytes, durable)
             });
             if let Err(e) = written.await {
                 tracing::debug!("cannot record the cluster time: {e}");
@@ -106,23 +130,28 @@ impl Downtime {
         }
     }
 
-    /// Look at the last stamp, if it is of the current term. Returns what to record, and whether durably: after a
-    /// change of the wall clock, the previous record of this term would be wrong.
-    fn look(&self, term: u64) -> Option<(ClockRecord, bool)> {
-        let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.old)?;
+    /// Remember the last stamp, if it is of the current term. Returns the record to write, and whether the write must
+    /// be durable. `None`: there is nothing new to write.
+    fn observe(&self, term: u64) -> Option<(ClockRecord, bool)> {
+        let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.last_at_start)?;
         *self.seen.lock() = Some(SeenStamp { term, cluster: stamp.cluster, at: SeenAt::Monotonic(stamp.at) });
+
         let wall = since_1970();
-        let noted = ClockRecord { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
-        let ahead = wall.saturating_sub(self.begin.elapsed());
-        let mut before = self.noted.lock();
-        let is_set = before.is_none_or(|(_, before)| before.abs_diff(ahead) >= JUMP);
-        let is_new = before.is_none_or(|(before, _)| (before.term, before.cluster) != (noted.term, noted.cluster));
-        let is_first = before.is_none_or(|(before, _)| before.term != term);
-        if !is_set && !is_new {
+        let record = ClockRecord { term, cluster: stamp.cluster, wall: wall.saturating_sub(stamp.at.elapsed()) };
+        let clock_offset = wall.saturating_sub(self.started.elapsed());
+
+        let mut saved = self.saved.lock();
+        let was_clock_set = saved.is_none_or(|saved| saved.clock_offset.abs_diff(clock_offset) >= JUMP);
+        let is_first_of_term = saved.is_none_or(|saved| saved.record.term != term);
+        let has_time_advanced = saved.is_none_or(|saved| saved.record.cluster != record.cluster);
+        // A write that is not durable may be undone by a power failure. Usually the older record gives the same answer.
+        // But a record of another term gives none, and a record from before the wall clock was set gives a wrong one.
+        let must_be_durable = was_clock_set || is_first_of_term;
+        if !must_be_durable && !has_time_advanced {
             return None;
         }
-        *before = Some((noted, ahead));
-        Some((noted, is_set || is_first))
+        *saved = Some(SavedRecord { record, clock_offset });
+        Some((record, must_be_durable))
     }
 
     /// The cluster time now, if it had not stopped since the last stamp, which is of `term`. `None`: unknown here.
@@ -145,14 +174,14 @@ fn since_1970() -> Duration {
 /// The cluster time that is recorded.
 #[cfg(test)]
 pub fn recorded_time(log: &Log) -> Option<ClusterTime> {
-    payload::decode_formatted::<ClockRecord>("clock", &log.note()?).ok().map(|noted| noted.cluster)
+    payload::decode_formatted::<ClockRecord>("clock", &log.note()?).ok().map(|record| record.cluster)
 }
 
 /// Make a stopped node believe that it stopped so many hours earlier; negative: later.
 #[cfg(test)]
 pub fn age_record(log: &Log, hours: i64) {
-    let mut noted: ClockRecord = payload::decode_formatted("clock", &log.note().unwrap()).unwrap();
+    let mut record: ClockRecord = payload::decode_formatted("clock", &log.note().unwrap()).unwrap();
     let by = Duration::from_secs(3600 * hours.unsigned_abs());
-    noted.wall = if hours > 0 { noted.wall - by } else { noted.wall + by };
-    log.write_note(&payload::encode_formatted("clock", &noted).unwrap(), true).unwrap();
+    record.wall = if hours > 0 { record.wall - by } else { record.wall + by };
+    log.write_note(&payload::encode_formatted("clock", &record).unwrap(), true).unwrap();
 }

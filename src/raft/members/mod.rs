@@ -1,4 +1,15 @@
-//! The members of the cluster: majorities, progress, admission, changes, and space on their disks.
+//! What a node knows about the members of its cluster, and the decisions that follow from it.
+//!
+//! Raft only asks whether a majority responds. But a member may also have lost its disk, be full, or lag far behind.
+//! For example, removing one of three voters stops the cluster if another one is down, so the leader refuses that
+//! change.
+//!
+//! * [`voters`] computes majorities. [`progress`] and [`catching_up`] tell how much of the log each member has.
+//! * [`admission`] keeps a node with a lost or outdated disk from voting.
+//! * [`changes`] decides which changes of the membership are safe.
+//! * [`disks`] decides whether the members have space for a command.
+//! * [`downtime`] lets a new leader learn from the members how much time has passed.
+//! * [`retention`] says which bodies this node must keep.
 
 pub mod admission;
 pub mod catching_up;

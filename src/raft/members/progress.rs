@@ -1,4 +1,5 @@
-//! What a leader knows about the progress of each member. The reports of other nodes contain nothing about the others.
+//! What a leader knows about the progress of each member, from openraft's metrics. On a node that does not lead, the
+//! metrics contain nothing about the other members.
 
 use super::voters::Voters;
 use crate::base::types::Types;
@@ -11,7 +12,8 @@ use std::time::Duration;
 
 /// The members that have responded within this time, and this node.
 pub fn responding(metrics: &RaftMetrics<Types>, within: Duration) -> BTreeSet<NodeId> {
-    silences(metrics).filter(|(_, silence)| *silence <= within).map(|(node, _)| node).chain([metrics.id]).collect()
+    let others = silences(metrics).filter(|(_, silence)| *silence <= within).map(|(node, _)| node);
+    others.chain([metrics.id]).collect()
 }
 
 /// How long ago each other member has responded, if it ever has.
@@ -43,7 +45,8 @@ pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex)
 /// The voter that should lead after this node: one of the `able` ones that has responded within this time, and of these
 /// the one with the smallest lag.
 pub fn successor(metrics: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let (voters, responding) = (Voters::of(&metrics.membership_config).all(), responding(metrics, within));
+    let voters = Voters::of(&metrics.membership_config).all();
+    let responding = responding(metrics, within);
     let candidates = voters.intersection(&responding).filter(|node| **node != metrics.id && able(**node));
     candidates.min_by_key(|node| lag(metrics, **node).unwrap_or(u64::MAX)).copied()
 }

@@ -1,7 +1,10 @@
-//! Which bodies this node must keep: a data node all live ones, and a witness those above the horizon.
+//! Which bodies this node must keep. A data node keeps all *live* bodies, to which some file refers. A witness keeps
+//! only the live bodies above the *horizon*, the log index up to which enough data nodes have them
+//! (`replica::witnesses`).
 //!
-//! A witness also hears its kind and the horizon directly from the leader. Its own state may be too old: a full witness
-//! cannot accept the entry that would let it free space, and a new one may get a snapshot from before it was added.
+//! The state says which nodes are witnesses, and where the horizon is. But a witness's own state may be too old: a full
+//! witness cannot accept the entry that would let it free space, and a new one may get a snapshot from before it was
+//! added. So the leader also sends the horizon directly to each witness.
 
 use keelfs_fs::{LogIndex, State};
 use keelfs_net::NodeId;
@@ -9,6 +12,7 @@ use parking_lot::Mutex;
 
 pub struct Retention {
     own: NodeId,
+    /// The highest horizon that a leader has sent. Only witnesses get one.
     heard: Mutex<Option<LogIndex>>,
 }
 
@@ -17,13 +21,13 @@ impl Retention {
         Retention { own, heard: Mutex::default() }
     }
 
-    /// This node is a witness, and this horizon is committed.
+    /// Note a committed horizon that the leader has sent. This also tells the node that it is a witness.
     pub fn hear(&self, horizon: LogIndex) {
         let mut heard = self.heard.lock();
         *heard = Some(horizon).max(*heard);
     }
 
-    /// `None`: this node is a data node.
+    /// The newest horizon that this witness knows. `None`: this node is a data node.
     pub fn horizon(&self, state: &State) -> Option<LogIndex> {
         let applied = state.is_witness(self.own).then(|| state.horizon());
         applied.max(*self.heard.lock())

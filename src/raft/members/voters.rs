@@ -1,4 +1,4 @@
-//! Majorities.
+//! The voters of a membership, and what a majority of them agrees on.
 
 use crate::base::types::StoredMembership;
 use keelfs_net::NodeId;
@@ -31,16 +31,19 @@ impl Voters {
         self.0.iter().all(|voters| voters.iter().filter(|node| condition(**node)).count() > voters.len() / 2)
     }
 
-    /// The greatest value that a majority reaches. Voters without a value do not count. `None`: no majority has a
-    /// value.
+    /// The greatest value that a majority reaches or exceeds. For example, three voters with the values 10, 20 and 30
+    /// reach 20. Voters without a value do not count. `None`: no majority has a value.
     pub fn reached<T: Ord>(&self, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
-        let by_one_set = |voters: &BTreeSet<NodeId>| {
-            let mut values: Vec<T> = voters.iter().filter_map(|node| value(*node)).collect();
-            values.sort_unstable_by(|a, b| b.cmp(a));
-            values.into_iter().nth(voters.len() / 2)
-        };
-        self.0.iter().map(by_one_set).min().flatten()
+        // `None` is less than any value, so a set without a majority makes the result `None`.
+        self.0.iter().map(|voters| reached_by_set(voters, &value)).min().flatten()
     }
+}
+
+/// [`Voters::reached`] for one set of voters.
+fn reached_by_set<T: Ord>(voters: &BTreeSet<NodeId>, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
+    let mut descending: Vec<T> = voters.iter().filter_map(|node| value(*node)).collect();
+    descending.sort_unstable_by(|a, b| b.cmp(a));
+    descending.into_iter().nth(voters.len() / 2)
 }
 
 impl<const N: usize> From<[BTreeSet<NodeId>; N]> for Voters {

@@ -9,9 +9,9 @@
 //! finish, and until they can, nothing else would be committed either. So only members that have responded since the
 //! request count as alive.
 //!
-//! Decision: the membership itself contains what a learner becomes, and every leader acts on it. So `join` does not
-//! wait until the new node has caught up, and a change of leaders does not matter. A change that was interrupted, with
-//! two sets of voters, is finished by the next leader.
+//! Decision: the membership itself records the target role of each learner, and every leader acts on it. So `join` does
+//! not wait until the new node has caught up, and a change of leaders does not matter. A change that was interrupted,
+//! with two sets of voters, is finished by the next leader.
 
 use super::catching_up::{BEHIND_BYTES, CLOSE_BYTES};
 use super::disks::Disks;
@@ -31,9 +31,9 @@ use std::time::Duration;
 
 /// A learner that lacks at most so many entries has caught up, unless they are large. The rest is in flight.
 const LAG_ENTRIES_MAX: u64 = 256;
-/// A member that lacks fewer entries than this may only be a moment behind.
+/// A member that lacks so many entries is far behind. With fewer, it may be only a moment behind.
 const BEHIND_ENTRIES: u64 = 5000;
-/// The refusal that ends by itself, usually within a second.
+/// The text of [`MemberError::InProgress`]. That condition ends by itself, usually within a second.
 pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
 const SHRINK_ADVICE: &str = ". To shrink the cluster, name a data node and a witness in one `keelfs member remove`";
 
@@ -59,14 +59,19 @@ impl From<String> for MemberError {
 
 /// Check the name of a member. It must fit on one line.
 pub fn member_name(text: &str) -> Result<String, String> {
-    match (text.len() <= MEMBER_NAME_BYTES_MAX, text.chars().any(char::is_control)) {
-        (true, false) => Ok(text.into()),
-        (false, _) => Err(format!("a node's name has at most {MEMBER_NAME_BYTES_MAX} bytes, not {}", text.len())),
-        (true, true) => Err("a node's name cannot contain control characters".into()),
+    if text.len() > MEMBER_NAME_BYTES_MAX {
+        return Err(format!("a node's name has at most {MEMBER_NAME_BYTES_MAX} bytes, not {}", text.len()));
     }
+    if text.chars().any(char::is_control) {
+        return Err("a node's name cannot contain control characters".into());
+    }
+    Ok(text.into())
 }
 
-/// What a decision about a change depends on.
+/// The membership and the condition of each member at one moment, as the leader sees them.
+///
+/// The methods `may_…` check a requested change, with the help of the methods `must_…`. Their parameter `what`
+/// describes the change for the text of a refusal, as in "removing node 3".
 #[derive(Clone, Debug)]
 pub struct MembershipView {
     pub own: NodeId,
@@ -78,13 +83,14 @@ pub struct MembershipView {
     pub committed: bool,
     /// The members that respond, this node included.
     pub responding: BTreeSet<NodeId>,
-    /// Those of them that can store the next change now: they are neither full nor far behind. The others still vote,
-    /// but a majority that depends on them commits no data.
+    /// The responding members that can store the next change now: they are neither full nor far behind. The others
+    /// still vote, but a majority that depends on them commits no data.
     pub ready: BTreeSet<NodeId>,
-    /// Entries of this log that each member is not known to have.
+    /// How many entries of this log each member is not known to have.
     pub lags: BTreeMap<NodeId, u64>,
+    /// How many bytes of applied entries each other member lacks.
     pub lacking_bytes: BTreeMap<NodeId, u64>,
-    /// The members whose start is known to the cluster.
+    /// The members for which the state has recorded a start.
     pub started: BTreeSet<NodeId>,
     pub witnesses: BTreeSet<NodeId>,
     /// The data nodes that are known to have all bodies that witnesses may free.
@@ -96,10 +102,8 @@ pub struct MembershipView {
 pub enum MembershipStep {
     /// Finish a change of the voters.
     Finish,
-    Promote {
-        node: NodeId,
-        instead: Option<NodeId>,
-    },
+    /// Make the learner `node` a voter, and remove the member `instead` that it replaces.
+    Promote { node: NodeId, instead: Option<NodeId> },
 }
 
 impl MembershipView {
@@ -110,18 +114,13 @@ impl MembershipView {
         let is_applied = membership.log_id().is_none_or(|entry| entry.index <= state.applied().0);
         let responding = responding(metrics, within);
         let lacking_bytes = lacking_bytes(metrics, log, state.applied());
-        let is_behind = |node| {
-            let last = metrics.last_log_index.unwrap_or(0);
-            let lag = lag(metrics, node).unwrap_or(last);
-            let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last - lag);
-            needs_snapshot || lag >= BEHIND_ENTRIES || lacking_bytes.get(&node) >= Some(&BEHIND_BYTES)
-        };
+        let is_ready = |node: &NodeId| disks.has_space(*node) && !is_far_behind(metrics, &lacking_bytes, *node);
         MembershipView {
             own: metrics.id,
             voters: Voters::of(membership),
             entry: *membership.log_id(),
             committed: metrics.committed_membership_config == *membership && is_applied,
-            ready: responding.iter().copied().filter(|node| disks.has_space(*node) && !is_behind(*node)).collect(),
+            ready: responding.iter().copied().filter(is_ready).collect(),
             responding,
             lags: nodes.keys().filter_map(|node| Some((*node, lag(metrics, *node)?))).collect(),
             lacking_bytes,
@@ -132,6 +131,7 @@ impl MembershipView {
         }
     }
 
+    /// The member with this id, or a refusal that lists the members.
     fn known(&self, node: NodeId) -> Result<&Member, MemberError> {
         let list = || listed(self.nodes.keys());
         self.nodes.get(&node).ok_or_else(|| format!("node {node} is not a member: the members are {}", list()).into())
@@ -139,25 +139,29 @@ impl MembershipView {
 
     /// Check that a majority of these voters would respond, and store changes.
     pub fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
-        let silent: Vec<_> = voters.difference(&self.responding).map(u64::to_string).collect();
-        let (all, responding) = (voters.len(), voters.len() - silent.len());
-        match Voters::from([voters.clone()]).have_majority(|node| self.responding.contains(&node)) {
-            _ if all == 0 => Err(format!("{what} would leave the cluster without a voter").into()),
-            true => self.must_stay_ready(voters, what),
-            false => Err(format!(
-                "{what} would leave {all} voters of which only {responding} answer, and nothing could be changed any more: first \
-                 start node {}, or replace it",
-                silent.join(", ")
-            ).into()),
+        if voters.is_empty() {
+            return Err(format!("{what} would leave the cluster without a voter").into());
         }
+        if Voters::from([voters.clone()]).have_majority(|node| self.responding.contains(&node)) {
+            return self.must_stay_ready(voters, what);
+        }
+        let all = voters.len();
+        let responding = voters.intersection(&self.responding).count();
+        Err(MemberError::Refused(format!(
+            "{what} would leave {all} voters of which only {responding} answer, and nothing could be changed any more: first \
+             start node {}, or replace it",
+            listed(voters.difference(&self.responding))
+        )))
     }
 
-    /// Whether the member can store a change of the membership. A full node has a reserve for that, unless it is behind.
+    /// Whether the member can store a change of the membership. A full node has a reserve for that, unless it is
+    /// behind.
     pub fn can_follow(&self, node: NodeId) -> bool {
         self.ready.contains(&node) || (self.responding.contains(&node) && self.lags.get(&node) == Some(&0))
     }
 
-    /// A cluster that is full anyway may change, if the change can be committed.
+    /// Check that a majority of these voters can store changes. If the present voters have no such majority either, it
+    /// is enough that the change of the membership itself can be committed.
     fn must_stay_ready(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let ready = voters.intersection(&self.ready).count();
         let is_full_anyway = !self.voters.have_majority(|node| self.ready.contains(&node));
@@ -180,7 +184,9 @@ impl MembershipView {
             return Ok(());
         }
         must_outnumber(data_nodes.len(), voters.len() - data_nodes.len(), what, SHRINK_ADVICE)?;
-        let lacking = &(&data_nodes - &self.covering) - &self.responding;
+        // A data node that lacks the bodies can get them, unless it does not respond.
+        let not_covering = &data_nodes - &self.covering;
+        let lacking = &not_covering - &self.responding;
         if data_nodes.len() - lacking.len() > voters.len() / 2 {
             return Ok(());
         }
@@ -189,7 +195,7 @@ impl MembershipView {
             .into())
     }
 
-    /// The voters once this learner is one of them.
+    /// The voters after the learner `node` has become one of them, in place of `instead`.
     pub fn voters_with(&self, node: NodeId, instead: Option<NodeId>) -> BTreeSet<NodeId> {
         self.voters.all().into_iter().filter(|voter| Some(*voter) != instead).chain([node]).collect()
     }
@@ -202,11 +208,15 @@ impl MembershipView {
         }
     }
 
-    /// Refuse a witness that could never vote. Learners that will become voters count already.
+    /// Check that the data nodes would still outnumber the witnesses with one more witness, which could otherwise never
+    /// become a voter. Learners that will become voters count already.
     pub fn may_add_witness(&self, becomes: TargetRole) -> Result<(), MemberError> {
-        if self.default_kind(becomes) == NodeKind::Witness {
+        let replaces_witness = self.default_kind(becomes) == NodeKind::Witness;
+        if replaces_witness {
             return Ok(());
         }
+
+        // The voters after all pending promotions and replacements, without the new witness.
         let mut voters = self.voters.all();
         let coming = self.nodes.iter().filter(|(_, member)| member.becomes != TargetRole::Learner);
         voters.extend(coming.map(|(node, _)| *node));
@@ -220,26 +230,26 @@ impl MembershipView {
     }
 
     pub fn has_caught_up(&self, node: NodeId) -> bool {
-        self.lags.get(&node).is_some_and(|lag| *lag <= LAG_ENTRIES_MAX)
-            && self.lacking_bytes.get(&node) < Some(&CLOSE_BYTES)
+        let lacks_few_entries = self.lags.get(&node).is_some_and(|lag| *lag <= LAG_ENTRIES_MAX);
+        let lacks_few_bytes = self.lacking_bytes.get(&node).is_none_or(|bytes| *bytes < CLOSE_BYTES);
+        lacks_few_entries && lacks_few_bytes
     }
 
+    /// Check that no other change is in progress.
     fn must_be_settled(&self) -> Result<(), MemberError> {
         if self.voters.are_changing() || !self.committed { Err(MemberError::InProgress) } else { Ok(()) }
     }
 
     /// The node with this address, other than `except`.
     fn node_at(&self, address: &NodeAddress, except: Option<NodeId>) -> Option<NodeId> {
-        let is_there = |(node, member): &(&NodeId, &Member)| {
-            Some(**node) != except && member.address.parse().as_ref() == Ok(address)
-        };
-        self.nodes.iter().find(is_there).map(|(node, _)| *node)
+        let mut others = self.nodes.iter().filter(|(node, _)| Some(**node) != except);
+        others.find(|(_, member)| member.address.parse().as_ref() == Ok(address)).map(|(node, _)| *node)
     }
 
-    /// The member with its new address. `None`: it has this address already.
+    /// Check a change of a member's address. Returns the member with its new address, or `None` if it has that already.
     ///
-    /// The voters stay the same, so this needs no second set of them. It is as safe as the rule that nobody starts a
-    /// node twice: an address is only where to connect, and both ends check which node responds there.
+    /// The voters stay the same, so this needs no joint consensus. It is safe as long as nobody starts a node twice: an
+    /// address only says where to connect, and both ends check which node responds there.
     pub fn may_move(&self, node: NodeId, address: &NodeAddress) -> Result<Option<Member>, MemberError> {
         let member = self.known(node)?;
         if let Some(other) = self.node_at(address, Some(node)) {
@@ -254,31 +264,42 @@ impl MembershipView {
         Ok(Some(Member { address: address.to_string(), ..member.clone() }))
     }
 
+    /// Check the addition of a learner at this address, with this target role.
     pub fn may_add(&self, address: &NodeAddress, becomes: TargetRole) -> Result<(), MemberError> {
         let replaced = match becomes {
-            TargetRole::Instead(node) => Some(self.known(node).map(|_| node)?),
+            TargetRole::Instead(old) => {
+                self.known(old)?;
+                Some(old)
+            }
             TargetRole::Voter | TargetRole::Learner => None,
         };
         if let Some(node) = self.node_at(address, replaced) {
             return Err(format!("{address} is node {node}'s address: give the new node one of its own").into());
         }
-        let voters = self.voters.all();
-        let is_rival = |(node, member): &(&NodeId, &Member)| {
-            replaced.is_some() && member.becomes == becomes && !voters.contains(node)
-        };
-        match (self.nodes.iter().find(is_rival), replaced) {
-            (Some((node, _)), Some(old)) => Err(format!(
+        if let Some(old) = replaced
+            && let Some(node) = self.learner_replacing(old)
+        {
+            return Err(MemberError::Refused(format!(
                 "node {node} is about to replace node {old} already: start it, or remove it with `keelfs member remove {node}`"
-            ).into()),
-            _ => self.must_be_settled(),
+            )));
         }
+        self.must_be_settled()
     }
 
+    /// The learner that is about to replace the member `old`.
+    fn learner_replacing(&self, old: NodeId) -> Option<NodeId> {
+        let voters = self.voters.all();
+        let mut learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
+        learners.find(|(_, member)| member.becomes == TargetRole::Instead(old)).map(|(node, _)| *node)
+    }
+
+    /// Check the promotion of a learner to a voter.
     pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_ready(node)?;
         self.must_keep_data(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
+    /// Check that this learner runs and has caught up, and that the voters would work with it.
     fn must_be_ready(&self, node: NodeId) -> Result<(), MemberError> {
         self.known(node)?;
         self.must_be_settled()?;
@@ -292,8 +313,11 @@ impl MembershipView {
         self.must_live(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
+    /// Check the removal of these members: either only voters, or only learners.
     pub fn may_remove(&self, nodes: &BTreeSet<NodeId>) -> Result<(), MemberError> {
-        nodes.iter().try_for_each(|node| self.known(*node).map(drop))?;
+        for node in nodes {
+            self.known(*node)?;
+        }
         self.must_be_settled()?;
         let voters = self.voters.all();
         if nodes.is_disjoint(&voters) {
@@ -302,12 +326,13 @@ impl MembershipView {
         if let Some(learner) = nodes.difference(&voters).next() {
             return Err(format!("node {learner} is a learner: remove it with a command of its own").into());
         }
-        let (remaining, what) = (&voters - nodes, format!("removing node {}", listed(nodes)));
+        let remaining = &voters - nodes;
+        let what = format!("removing node {}", listed(nodes));
         self.must_keep_data(&remaining, &what)?;
         self.must_live(&remaining, &what)
     }
 
-    /// The next step without a request.
+    /// The step that the leader should make now by itself, if there is one.
     pub fn due(&self) -> Option<MembershipStep> {
         if !self.committed {
             return None;
@@ -316,25 +341,38 @@ impl MembershipView {
             return Some(MembershipStep::Finish);
         }
         let voters = self.voters.all();
-        let learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
-        let mut steps = learners.filter_map(|(node, member)| {
-            let instead = match member.becomes {
-                TargetRole::Learner => return None,
-                TargetRole::Voter => None,
-                // The old node may have been removed meanwhile.
-                TargetRole::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
-            };
-            let after = self.voters_with(*node, instead);
-            self.must_be_ready(*node).ok()?;
-            self.must_live(&after, "this").ok()?;
-            self.must_keep_data(&after, "this").ok()?;
-            Some(MembershipStep::Promote { node: *node, instead })
-        });
-        steps.next()
+        let mut learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
+        learners.find_map(|(node, member)| self.due_promotion(*node, member.becomes))
+    }
+
+    /// The promotion of this learner, if its target role asks for one and the promotion is safe now.
+    fn due_promotion(&self, node: NodeId, becomes: TargetRole) -> Option<MembershipStep> {
+        let instead = match becomes {
+            TargetRole::Learner => return None,
+            TargetRole::Voter => None,
+            // The old node may have been removed meanwhile.
+            TargetRole::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
+        };
+        let after = self.voters_with(node, instead);
+        // Nobody sees the text of these refusals.
+        let what = "this";
+        let is_safe = self.must_be_ready(node).is_ok()
+            && self.must_live(&after, what).is_ok()
+            && self.must_keep_data(&after, what).is_ok();
+        is_safe.then_some(MembershipStep::Promote { node, instead })
     }
 }
 
-/// Every majority must contain a data node.
+/// Whether a member needs a snapshot, or lacks many entries or many bytes.
+fn is_far_behind(metrics: &RaftMetrics<Types>, lacking_bytes: &BTreeMap<NodeId, u64>, node: NodeId) -> bool {
+    let last = metrics.last_log_index.unwrap_or(0);
+    let lag = lag(metrics, node).unwrap_or(last);
+    let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last - lag);
+    let lacks_many_bytes = lacking_bytes.get(&node).is_some_and(|bytes| *bytes >= BEHIND_BYTES);
+    needs_snapshot || lag >= BEHIND_ENTRIES || lacks_many_bytes
+}
+
+/// Check that the data nodes outnumber the witnesses, so that every majority contains a data node.
 fn must_outnumber(data_nodes: usize, witnesses: usize, what: &str, more_advice: &str) -> Result<(), MemberError> {
     if data_nodes > witnesses {
         return Ok(());
@@ -352,8 +390,10 @@ fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
 
 pub type Changes = ChangeMembers<NodeId, Member>;
 
-/// Why openraft did not make a change, or may have made it. `checked`: the entry of the membership that was checked;
-/// `now`: the entry of the current membership, which may be the first step of this change.
+/// Translate openraft's error about a change of the membership, which may have been made nevertheless.
+///
+/// `checked` is the entry of the membership for which the change was checked, and `now` is the entry of the current
+/// membership. If they differ, the first of the change's two steps may have been made.
 pub fn why_not(
     error: RaftError<Types, ClientWriteError<Types>>,
     checked: Option<LogId>,
@@ -364,7 +404,7 @@ pub fn why_not(
         RaftError::APIError(error) => error,
     };
     match error {
-        // It was appended, and may be committed under another leader.
+        // The entry was appended, and may be committed under another leader.
         ClientWriteError::LogEntryDiscarded(_) => TryError::Unknown.into(),
         ClientWriteError::PreconditionFailed(PreconditionFailed::LastMembershipLogIdMismatch { expected, .. })
             if expected == checked =>
