@@ -1,43 +1,62 @@
 //! The nodes to which this leader has given a lease.
 //!
 //! An entry may be shown to anybody only when every holder of a lease has heard it, or the holder's lease has ended.
+//! For example, entry 42 is committed, and node 3 has reported only entry 41. Entry 42 then waits for node 3, which is
+//! *late*. A node that stays late gets no extension of its lease, so it delays changes only until that lease ends.
 
 use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A node that has not heard a committed entry for so long gets no longer lease. Otherwise a network that loses
-/// messages in one direction would delay every change.
+/// The lease of a node that has been late for so long is not extended. Otherwise a network that loses messages in one
+/// direction would delay every change.
 const HEARING_TIME: Duration = Duration::from_millis(100);
 
+/// One process of a node. A restarted node is a new holder, because it has forgotten which answers its clients cache.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HolderId {
+    pub node: NodeId,
+    pub run: u64,
+}
+
+/// The leases that this node has given to other nodes.
 #[derive(Default)]
 pub struct Holders {
-    /// By node, and by the run of its process: a restarted node has forgotten which answers its clients keep.
-    holders: BTreeMap<(NodeId, u64), Holder>,
-    /// The nodes whose lease has ended while entries waited for them, and what they must hear before the next one.
-    /// Otherwise a node that cannot keep up would delay changes for one lease after another.
+    holders: BTreeMap<HolderId, Holder>,
+    /// The nodes whose lease has ended while they were late, each with the entry that it must hear before its next
+    /// lease. Otherwise a node that cannot keep up would delay changes for one lease after another.
     behind: BTreeMap<NodeId, u64>,
 }
 
 struct Holder {
+    /// The last entry that the holder has heard.
     heard: u64,
     until: Instant,
-    /// Since when a committed entry waits for it.
+    /// Since when a committed entry waits for the holder.
     late_since: Option<Instant>,
 }
 
 impl Holders {
-    /// The holder has heard entries up to `heard`. Give it a lease, or extend the one that it has, unless entries wait
-    /// for it. Returns its end. A new holder answers nothing before it has applied all entries up to `last`, so it need
-    /// not hear them.
-    pub fn renew(&mut self, holder: (NodeId, u64), heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
-        let ended = self.holders.extract_if(.., |_, holder| holder.until <= now);
-        self.behind.extend(ended.filter(|(_, holder)| holder.late_since.is_some()).map(|((node, _), _)| (node, last)));
-        if self.behind.remove(&holder.0).is_some_and(|needed| heard < needed) && !self.holders.contains_key(&holder) {
-            self.behind.insert(holder.0, last);
+    /// Give a node that has heard the entries up to `heard` a lease until `until`, or extend its lease, unless the node
+    /// cannot keep up. Returns the end of its lease, which is `now` if it has none.
+    ///
+    /// `last` is the last entry of the leader's log. A new holder answers nothing before it has applied that entry, so
+    /// it needs to hear only later ones.
+    pub fn renew(&mut self, id: HolderId, heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
+        for (ended_id, ended) in self.holders.extract_if(.., |_, holder| holder.until <= now) {
+            if ended.late_since.is_some() {
+                self.behind.insert(ended_id.node, last);
+            }
+        }
+
+        let must_hear = self.behind.remove(&id.node);
+        let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
+        if is_still_behind && !self.holders.contains_key(&id) {
+            self.behind.insert(id.node, last);
             return now;
         }
-        let holder = self.holders.entry(holder).or_insert(Holder { heard: last, until, late_since: None });
+
+        let holder = self.holders.entry(id).or_insert(Holder { heard: last, until, late_since: None });
         holder.heard = holder.heard.max(heard);
         if holder.late_since.is_none_or(|since| now < since + HEARING_TIME) {
             holder.until = holder.until.max(until);
@@ -45,16 +64,18 @@ impl Holders {
         holder.until
     }
 
-    /// The holder has heard entries up to here. Its lease stays as it is.
-    pub fn hear(&mut self, holder: (NodeId, u64), heard: u64) {
-        self.holders.entry(holder).and_modify(|holder| holder.heard = holder.heard.max(heard));
+    /// Note that the holder has heard the entries up to `heard`. Its lease stays as it is.
+    pub fn hear(&mut self, id: HolderId, heard: u64) {
+        if let Some(holder) = self.holders.get_mut(&id) {
+            holder.heard = holder.heard.max(heard);
+        }
     }
 
-    pub fn remove(&mut self, holder: (NodeId, u64)) {
-        self.holders.remove(&holder);
+    pub fn remove(&mut self, id: HolderId) {
+        self.holders.remove(&id);
     }
 
-    /// The last entry up to `committed` that all holders have heard.
+    /// The last entry up to `committed` that all holders have heard. This also notes which holders are late.
     pub fn heard_by_all(&mut self, committed: u64, now: Instant) -> u64 {
         let mut heard = committed;
         for holder in self.holders.values_mut().filter(|holder| holder.until > now) {
@@ -70,13 +91,12 @@ impl Holders {
 
     /// The nodes that have a lease now.
     pub fn nodes(&self, now: Instant) -> impl Iterator<Item = NodeId> + '_ {
-        self.holders.iter().filter(move |(_, holder)| holder.until > now).map(|((node, _), _)| *node)
+        self.holders.iter().filter(move |(_, holder)| holder.until > now).map(|(id, _)| id.node)
     }
 
-    /// When the next lease ends, and when the last one does.
-    pub fn ends(&self, now: Instant) -> Option<(Instant, Instant)> {
-        let ends = || self.holders.values().map(|holder| holder.until).filter(|until| *until > now);
-        Some((ends().min()?, ends().max()?))
+    /// The ends of the leases that have not ended yet.
+    pub fn ends(&self, now: Instant) -> impl Iterator<Item = Instant> + '_ {
+        self.holders.values().map(|holder| holder.until).filter(move |until| *until > now)
     }
 }
 
@@ -88,10 +108,11 @@ mod tests {
     fn a_node_that_was_late_gets_no_lease_until_it_has_caught_up() {
         let (mut holders, start) = (Holders::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        holders.renew((2, 0), 5, 5, at(1), at(0));
+        let id = HolderId { node: 2, run: 0 };
+        holders.renew(id, 5, 5, at(1), at(0));
         assert_eq!(holders.heard_by_all(6, at(0)), 5);
-        assert_eq!(holders.renew((2, 0), 5, 7, at(2), at(1)), at(1));
+        assert_eq!(holders.renew(id, 5, 7, at(2), at(1)), at(1));
         assert_eq!(holders.heard_by_all(8, at(1)), 8);
-        assert_eq!(holders.renew((2, 0), 7, 8, at(2), at(1)), at(2));
+        assert_eq!(holders.renew(id, 7, 8, at(2), at(1)), at(2));
     }
 }

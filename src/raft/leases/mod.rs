@@ -1,21 +1,31 @@
 //! Leases: nodes and mounts answer reads by themselves, and every answer is still linearizable.
 //!
-//! One invariant carries everything: *a change becomes visible only after everyone who may answer from memory has heard
-//! of it.*
+//! Without a lease, each read costs a round trip to the leader. With one, a node answers from its state, and a mount
+//! from its cache. One invariant keeps that correct: *a change becomes visible only after everyone who may answer from
+//! memory has heard of it.*
+//!
+//! For example, a mount on node 2 has cached the size of a file, and entry 42 appends to that file:
+//!
+//! 1. Node 2 receives entry 42, and tells its mount to drop the file from the cache.
+//! 2. The mount confirms that. Node 2 has now *heard* the entry, and reports this to the leader. From now on, node 2
+//!    answers nothing about the file before it has applied entry 42.
+//! 3. When the entry is committed and all holders of a lease have heard it, the leader *announces* it: the leader
+//!    applies the entry, and lets the followers apply it.
 //!
 //! | rule | |
 //! |---|---|
 //! | trust | a leader is trusted while nobody else can be elected ([`trust`]). All leases end within this time |
-//! | node lease | a node with readers has a lease of the leader. It begins with the last entry that the leader has then: the node answers nothing before it has applied that |
-//! | hearing | a node with a lease reports every entry after its own clients have dropped what the entry touches. It need not be durable, but if it is so within a millisecond, one response says both |
+//! | node lease | a node with readers has a lease from the leader. The node answers nothing before it has applied the last entry that the leader had when the lease began |
+//! | hearing | a node with a lease reports every entry after its own clients have dropped what the entry touches. The entry need not be durable. If it becomes durable within a millisecond, the response to the append carries the report |
 //! | announcing | a committed entry is applied and shown only when every holder of a lease has heard it, or the holder's lease has ended ([`holders`]) |
 //! | local answers | a node with a lease answers from its state, unless an entry that it has reported as heard is missing there and touches the answer ([`touches`]) |
-//! | client lease | a client with a lease may keep such answers until it is told to drop them ([`clients`]). Its lease lies within that of its node |
-//! | own changes | a client is not told about its own commands. It keeps nothing that they touch until it has their replies, and ends its lease if an outcome is unknown |
+//! | client lease | a client with a lease may cache such answers until it is told to drop them ([`clients`]). Its lease lies within that of its node |
+//! | own changes | a client is not told about its own commands. It caches nothing that they touch until it has their replies, and ends its lease if an outcome is unknown |
 //!
-//! A holder that dies delays changes once, for the rest of its lease. An orderly stop hands the lease back.
+//! A holder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
 //!
-//! Only rates of clocks matter, with a margin of 10 %. Leases end when the machine has slept.
+//! Clocks need not agree on the time. Only their rates matter, with a margin of 10 %. Leases end when the machine has
+//! slept.
 //!
 //! `tests/models/leases.rs` searches a model of these rules for a stale read.
 
@@ -31,8 +41,8 @@ use super::base::blocking::compute;
 use super::base::published::Published;
 use super::base::types::{Entry, LogId};
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
-use clients::{Clients, Touched};
-use holders::Holders;
+use clients::{Clients, RequestId, Touched};
+use holders::{HolderId, Holders};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::{LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_fs::{LogIndex, Object, Sequence, SessionId, State};
@@ -46,14 +56,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout_at;
-use touches::Touches;
+use touches::{StateTooOld, Touches};
 use trust::Leading;
 
-/// The format of the state in which all nodes know these rules.
-const FORMAT: u32 = 4;
-/// The format of the state in which all leaders find reports in the responses to their appends.
+/// From this format of the state on, all nodes know the rules above, and leases are used.
+const LEASES_FORMAT: u32 = 4;
+/// From this format of the state on, the response to an append may carry a report of what its sender has heard.
 const CARRIED_REPORTS_FORMAT: u32 = 6;
-/// How long a report waits for such a response. A slow disk of a holder delays changes by no more.
+/// How long a report waits for a response that can carry it. So a holder's slow disk delays changes by no more than
+/// this.
 const CARRY_TIME: Duration = Duration::from_millis(1);
 /// A node without readers for this time hands its lease back.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -63,48 +74,73 @@ pub struct Leases {
     pub trust: Trust,
     published: Arc<Published>,
     table: Mutex<LeaseTable>,
-    /// Changes whenever somebody may have waited for it.
+    /// Signalled after each change of the table for which a task may be waiting.
     changed: watch::Sender<()>,
-    /// This node has readers and no lease.
-    wanted: Notify,
-    /// Clients cannot hear of an entry before the state that precedes it is known.
-    waiting: Notify,
-    /// Nodes with a lease may not know how far they can apply.
-    announcing: Notify,
+    /// Wakes [`Leases::hold`]: this node has readers and no lease.
+    lease_wanted: Notify,
+    /// Wakes [`Leases::look_ahead`]: clients cannot hear of an entry before the state that precedes it is known.
+    preview_wanted: Notify,
+    /// Wakes [`Leases::send_announcements`]: nodes with a lease may not know how far they can apply.
+    announcement_wanted: Notify,
 }
 
+/// All mutable data of [`Leases`], under one lock.
 #[derive(Default)]
 struct LeaseTable {
     touches: Touches,
     clients: Clients,
     holders: Holders,
-    /// The lease of this node, from another one.
+    /// The lease that the leader has given to this node. It may have ended.
     lease: Option<NodeLease>,
     /// Identifies this run of the process to the leader.
     run: u64,
-    /// The last entry that was reported to the leader as heard, and the last such report that need not be repeated.
+    /// The last entry that this node has reported to the leader as heard.
     reported: u64,
+    /// The last entry whose report need not be repeated, because the leader has answered it, or a response has carried
+    /// it.
     confirmed: u64,
     /// Until then, the next report waits for the response to an append, which can carry it.
     report_by: Option<Instant>,
+    /// When a reader last wanted an answer from this node's state.
     last_read: Option<Instant>,
     /// The last entry that this node has allowed anybody to apply.
     announced: u64,
     /// As leader: the last commit index that was sent to each node.
     told: BTreeMap<NodeId, u64>,
+    /// This node is about to stop, and gives no more leases.
     is_stopping: bool,
 }
 
+/// A lease that the leader of `term` has given to this node.
 #[derive(Clone, Copy)]
 struct NodeLease {
     term: u64,
     /// Nothing is answered before this entry is applied.
     first: u64,
+    /// When the request for the last renewal was sent.
     since: Instant,
     until: Instant,
 }
 
-/// How many have a lease.
+/// Why this node may answer reads by itself now.
+struct ReadPermit {
+    /// Nothing is answered before this entry is applied.
+    first: u64,
+    /// This node is the trusted leader. Otherwise it has a lease.
+    leads: bool,
+}
+
+/// Whether an answer from some state is recent enough.
+enum Freshness {
+    /// No received entry that the state lacks touches the answer. Clients may cache it.
+    Cacheable,
+    /// Such an entry may touch the answer, but nobody can have seen that entry yet. The answer is valid only now.
+    Uncacheable,
+    /// The answer may be stale. It must be computed again, from a state that has applied the entry `wait_for`.
+    Stale { wait_for: u64 },
+}
+
+/// How many nodes and clients have a lease from this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseCounts {
     pub nodes: usize,
@@ -119,10 +155,17 @@ pub struct LocalAnswer<T> {
 }
 
 impl Leases {
+    /// `last` is the last entry of this node's log.
     pub fn new(trust: Trust, published: Arc<Published>, last: Option<EntryId>) -> Leases {
-        let table = Mutex::new(LeaseTable { touches: Touches::after(last), ..LeaseTable::default() });
-        let (changed, wanted, waiting, announcing) = Default::default();
-        Leases { trust, published, table, changed, wanted, waiting, announcing }
+        Leases {
+            trust,
+            published,
+            table: Mutex::new(LeaseTable { touches: Touches::after(last), ..LeaseTable::default() }),
+            changed: watch::Sender::default(),
+            lease_wanted: Notify::new(),
+            preview_wanted: Notify::new(),
+            announcement_wanted: Notify::new(),
+        }
     }
 
     fn note_change(&self) {
@@ -132,7 +175,7 @@ impl Leases {
 
     // --- entries
 
-    /// The log is about to write these entries.
+    /// Note entries that the log is about to write.
     pub fn receive(&self, entries: &[Entry]) {
         {
             let mut table = self.table.lock();
@@ -144,14 +187,14 @@ impl Leases {
         self.examine();
     }
 
-    /// The log ends with this entry. Other entries will get the later indexes.
+    /// Note that the log was truncated after `last`. Other entries will get the later indexes.
     pub fn truncate(&self, last: Option<EntryId>) {
         let mut table = self.table.lock();
         table.touches.truncate(last);
         table.clients.truncate(last.map_or(0, |id| id.index));
     }
 
-    /// This node's state was replaced with a snapshot.
+    /// Note that this node's state was replaced with a snapshot that ends with `last`.
     pub fn replace(&self, last: EntryId) {
         {
             let mut table = self.table.lock();
@@ -163,26 +206,29 @@ impl Leases {
         self.examine();
     }
 
-    /// Readers find a new state.
+    /// Note that a new state was published.
     pub fn apply(&self) {
         {
             let mut table = self.table.lock();
             table.touches.apply(self.published.applied().0);
-            if table.holders.nodes(Instant::now()).next().is_some() {
-                self.announcing.notify_one();
+            let has_holders = table.holders.nodes(Instant::now()).next().is_some();
+            if has_holders {
+                self.announcement_wanted.notify_one();
             }
         }
         self.examine();
     }
 
+    /// Find out what the received entries touch, and queue that for the clients.
     fn examine(&self) {
         {
-            let (mut table, now) = (self.table.lock(), Instant::now());
-            let found = table.touches.examine(&self.published.state());
-            table.clients.add(found, now);
-            // Without clients, an entry is heard as soon as it arrives.
+            let mut table = self.table.lock();
+            let now = Instant::now();
+            let touched = table.touches.examine(&self.published.state());
+            table.clients.add(touched, now);
+            // Only clients need a preview. Without them, an entry is heard as soon as it arrives.
             if table.touches.is_waiting() && table.clients.any(now) {
-                self.waiting.notify_one();
+                self.preview_wanted.notify_one();
             }
         }
         self.note_change();
@@ -192,11 +238,12 @@ impl Leases {
     /// that also sends heartbeats.
     pub async fn look_ahead(&self) -> Infallible {
         loop {
-            self.waiting.notified().await;
+            self.preview_wanted.notified().await;
             compute(|| self.preview());
         }
     }
 
+    /// Apply entries to a private copy of the state, until no entry waits for that. The lock is not held meanwhile.
     fn preview(&self) {
         loop {
             let Some(mut preview) = self.table.lock().touches.preview(&self.published.state()) else { return };
@@ -208,31 +255,32 @@ impl Leases {
 
     // --- the leader
 
-    /// How far a leader may show committed entries to anybody, itself included. On other nodes, it is all that the
-    /// leader has shown them.
+    /// Returns the last entry up to `committed` that may be applied and shown, because all holders of a lease have
+    /// heard it. On a follower, `committed` contains only what the leader has announced already.
     pub fn announce(&self, committed: u64) -> u64 {
         self.table.lock().announce(committed, Instant::now())
     }
 
-    /// The same for the commit index in a message to a follower.
+    /// Like [`Leases::announce`], for the commit index in a message to a follower, which is a whole log id.
     ///
-    /// Only leases of the leader's own term can hold entries back, and they begin after its first entry. If a broken
-    /// clock has kept an earlier lease alive, the follower gets no index: with the wrong term, it would delete a good
-    /// entry.
+    /// The announced entry gets the term of `committed`. That is right because only leases of the leader's own term can
+    /// hold entries back, and they begin after its first entry. If a broken clock has kept an earlier lease alive, the
+    /// result is `None`: a follower that got an index with the wrong term would delete a good entry.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut table = self.table.lock();
         let announced = table.announce(committed.index, Instant::now());
-        let is_known = announced >= committed.index || announced >= table.touches.term_began;
-        is_known.then(|| LogId::new(committed.leader_id, announced))
+        let is_term_known = announced >= committed.index || announced >= table.touches.term_began;
+        is_term_known.then(|| LogId::new(committed.leader_id, announced))
     }
 
-    /// A request lets this node apply the entries up to here, so it needs no announcement of them.
+    /// Note that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement of
+    /// them.
     pub fn note_told(&self, node: NodeId, index: u64) {
         self.table.lock().tell(node, index);
     }
 
-    /// Wait until this entry may be applied. Returns the last one that may be.
+    /// Wait until the entry `index` may be applied. Returns the last entry up to `committed` that may be applied.
     pub async fn wait_announced(&self, index: u64, committed: u64) -> u64 {
         let mut changed = self.changed.subscribe();
         loop {
@@ -248,58 +296,62 @@ impl Leases {
     /// Wait for an event, or until a lease ends.
     async fn next_end_or<T>(&self, event: impl Future<Output = T>) {
         let end = {
-            let (table, now) = (self.table.lock(), Instant::now());
-            let clients = table.clients.end().filter(|end| *end > now);
-            table.holders.ends(now).map(|(next, _)| next).into_iter().chain(clients).min()
+            let table = self.table.lock();
+            let now = Instant::now();
+            let end_of_clients = table.clients.end().filter(|end| *end > now);
+            table.holders.ends(now).chain(end_of_clients).min()
         };
-        let _ = timeout_at(end.unwrap_or_else(|| Instant::now() + IDLE_TIME).into(), event).await;
+        let deadline = end.unwrap_or_else(|| Instant::now() + IDLE_TIME);
+        let _ = timeout_at(deadline.into(), event).await;
     }
 
     /// Leader only: an index at or above everything that anybody has seen. `None`: a majority must be asked.
     pub fn read_index(&self) -> Option<LogIndex> {
-        self.is_enabled().then_some(())?;
-        self.trust.leading()?;
+        if !self.is_enabled() || self.trust.leading().is_none() {
+            return None;
+        }
         Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
     }
 
-    /// Another node reports what it has heard, and asks for a lease.
+    /// Respond to another node, which reports what it has heard, and asks for a lease or returns it.
     pub fn lease(&self, node: NodeId, request: &LeaseRequest) -> LeaseAnswer {
         let arrived = Instant::now();
         let leading = self.trust.leading().filter(|_| self.is_enabled());
-        let answer = self.table.lock().lease((node, request.run), request, leading, arrived);
-        self.announcing.notify_one();
+        let holder = HolderId { node, run: request.run };
+        let answer = self.table.lock().lease(holder, request, leading, arrived);
+        self.announcement_wanted.notify_one();
         self.note_change();
         answer
     }
 
-    /// The response of another node to an append contains this report.
+    /// Note the report that another node's response to an append has carried.
     pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
-            self.table.lock().holders.hear((node, report.run), report.heard);
+            self.table.lock().holders.hear(HolderId { node, run: report.run }, report.heard);
             self.note_change();
         }
     }
 
-    /// Leader only: give no more leases in this term, and wait until those that were given have ended.
+    /// Prepare a transfer of leadership: give no more leases in this term, and wait until the given ones have ended.
     pub async fn end_promises(&self) {
         let Some(leader) = self.trust.leader() else { return };
         self.trust.end(leader);
         if !bugs::is_enabled(Bug::TransferAtOnce) {
             self.wait_until_end(|table| {
-                let nodes = table.holders.ends(Instant::now()).map(|(_, last)| last);
-                nodes.max(table.clients.end())
+                let end_of_nodes = table.holders.ends(Instant::now()).max();
+                end_of_nodes.max(table.clients.end())
             })
             .await;
         }
         self.trust.hand_over(leader);
     }
 
-    /// Wait until these leases have ended, or were handed back.
-    async fn wait_until_end(&self, end: impl Fn(&LeaseTable) -> Option<Instant>) {
+    /// Wait until some leases have ended or were returned. `last_end` computes when the last of them ends.
+    async fn wait_until_end(&self, last_end: impl Fn(&LeaseTable) -> Option<Instant>) {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
-            let end = end(&self.table.lock());
+            let end = last_end(&self.table.lock());
             let Some(end) = end.filter(|end| *end > Instant::now()) else { return };
             let _ = timeout_at(end.into(), changed.changed()).await;
         }
@@ -307,53 +359,64 @@ impl Leases {
 
     /// The nodes and the clients that have a lease of this node now.
     pub fn holders(&self) -> LeaseCounts {
-        let (table, now) = (self.table.lock(), Instant::now());
+        let table = self.table.lock();
+        let now = Instant::now();
         LeaseCounts { nodes: table.holders.nodes(now).count(), clients: table.clients.count(now) }
     }
 
+    /// Whether the cluster's format allows leases.
     pub fn is_enabled(&self) -> bool {
-        self.published.state().format() >= FORMAT
+        self.published.state().format() >= LEASES_FORMAT
     }
 
     // --- a node with readers
 
-    /// Answer from this node's state. `answer` returns also what the answer depends on, or `None` if that is unknown.
-    /// `None`: this node cannot answer by itself.
+    /// Answer a read from this node's state, without asking the leader. The closure returns the value, and the objects
+    /// on which the value depends, if it knows them.
+    ///
+    /// Returns `None` if this node cannot answer by itself: it has no lease, the objects are unknown, or its state is
+    /// still too old at the deadline.
     pub async fn answer<T>(
         &self,
         deadline: Instant,
         answer: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Option<LocalAnswer<T>> {
-        let (first, leads) = self.may_answer()?;
+        let permit = self.note_reader()?;
         loop {
             let state = self.published.state();
-            if state.applied().0 < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
-                self.published.wait(LogIndex(first), deadline).await.then_some(())?;
-                continue;
-            }
-            let (value, dependencies) = answer(&state);
-            let dependencies = dependencies?;
-            match self.may_keep(state.applied().0, &dependencies, leads) {
-                Ok(true) => return Some(LocalAnswer { value, dependencies: Some(dependencies) }),
-                Ok(false) => return Some(LocalAnswer { value, dependencies: None }),
-                Err(missing) => self.published.wait(LogIndex(missing), deadline).await.then_some(())?,
+            let applied = state.applied().0;
+            let wait_for = if applied < permit.first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
+                permit.first
+            } else {
+                let (value, dependencies) = answer(&state);
+                let dependencies = dependencies?;
+                match self.freshness(applied, &dependencies, permit.leads) {
+                    Freshness::Cacheable => return Some(LocalAnswer { value, dependencies: Some(dependencies) }),
+                    Freshness::Uncacheable => return Some(LocalAnswer { value, dependencies: None }),
+                    Freshness::Stale { wait_for } => wait_for,
+                }
+            };
+            let is_applied = self.published.wait(LogIndex(wait_for), deadline).await;
+            if !is_applied {
+                return None;
             }
         }
     }
 
-    /// Whether this node may answer by itself now. Returns the entry that must be applied first, and whether it leads.
-    fn may_answer(&self) -> Option<(u64, bool)> {
+    /// Note that this node has a reader, so that it gets or keeps a lease. `None`: it may not answer by itself now.
+    fn note_reader(&self) -> Option<ReadPermit> {
         if !self.is_enabled() {
             return None;
         }
         let leads = self.trust.leading().is_some();
-        let (mut table, now) = (self.table.lock(), Instant::now());
+        let mut table = self.table.lock();
+        let now = Instant::now();
         table.last_read = Some(now);
         match self.valid_lease(&table, now) {
-            _ if leads => Some((0, true)),
-            Some(lease) => Some((lease.first, false)),
+            _ if leads => Some(ReadPermit { first: 0, leads }),
+            Some(lease) => Some(ReadPermit { first: lease.first, leads }),
             None => {
-                self.wanted.notify_one();
+                self.lease_wanted.notify_one();
                 None
             }
         }
@@ -364,71 +427,82 @@ impl Leases {
         table.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
     }
 
-    /// Whether clients may keep an answer from a state at `applied`: not if entries are missing there, which nobody can
-    /// have seen yet. `Err`: the state is too old for an answer before this entry is applied.
-    fn may_keep(&self, applied: u64, dependencies: &[Object], leads: bool) -> Result<bool, u64> {
+    /// Check an answer that depends on these objects, and comes from the state after the entry `applied`.
+    fn freshness(&self, applied: u64, dependencies: &[Object], leads: bool) -> Freshness {
         let table = self.table.lock();
-        match table.touches.missing(applied, dependencies) {
-            Err(()) => Err(0),
-            Ok(None) => Ok(true),
-            Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => Ok(true),
-            Ok(Some(missing)) => {
-                let shown = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
-                match missing.min(shown) {
-                    shown if shown > applied => Err(shown),
-                    _ => Ok(false),
-                }
-            }
-        }
+        let missing = match table.touches.missing(applied, dependencies) {
+            // A newer state is published already, so there is nothing to wait for.
+            Err(StateTooOld) => return Freshness::Stale { wait_for: 0 },
+            Ok(None) => return Freshness::Cacheable,
+            Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => return Freshness::Cacheable,
+            Ok(Some(missing)) => missing,
+        };
+        // The last entry that somebody may have seen. A follower must assume that of each entry that it has heard.
+        let maybe_seen = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
+        let wait_for = missing.min(maybe_seen);
+        if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }
     }
 
-    /// A client has dropped what entries up to `dropped` touch; `None`: it keeps nothing, and wants no lease. Returns
-    /// what it is to drop next, as soon as there is something or its lease is to be renewed, and for how long from the
-    /// beginning of this call it may keep answers.
+    /// Give a client a lease, or renew its lease. The client has dropped what the entries up to `dropped` touch. With
+    /// `None`, it caches nothing and wants no lease.
+    ///
+    /// This is a long poll: it returns when the client has something to drop, or its lease is due for renewal. The
+    /// result is what to drop, and for how long from the beginning of this call the client may cache answers.
     pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
-        let (arrived, none) = (Instant::now(), (Invalidation { through: 0, objects: None }, Duration::ZERO));
+        let arrived = Instant::now();
+        let no_lease = (Invalidation { through: 0, objects: None }, Duration::ZERO);
         match dropped {
             Some(dropped) => self.table.lock().clients.drop_through(client, dropped, arrived),
             None => self.table.lock().clients.remove(client),
         }
         self.note_change();
         if dropped.is_none() {
-            return none;
+            return no_lease;
         }
-        let (renewal, mut changed) = (arrived + LEASE_RENEW_AFTER, self.changed.subscribe());
+
+        let renewal = arrived + LEASE_RENEW_AFTER;
+        let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
             let now = Instant::now();
-            let end = self.may_answer().and_then(|_| self.own_end());
+            let is_renewal_due = now >= renewal;
+            // A client's lease must lie within that of this node.
+            let permit = self.note_reader();
+            let own_end = permit.and_then(|_| self.own_end());
             {
                 let mut table = self.table.lock();
-                match end.filter(|_| !table.is_stopping) {
-                    Some(end) if now >= renewal || !table.clients.is_up_to_date(client, now) => {
-                        let until = end.min(now + LEASE_TIME);
-                        let received = table.received();
-                        let invalidation = table.clients.extend(client, received, until, now);
-                        return (invalidation, until.saturating_duration_since(arrived));
-                    }
-                    None if now >= renewal || table.is_stopping => return none,
-                    _ => {}
+                if table.is_stopping || (own_end.is_none() && is_renewal_due) {
+                    return no_lease;
+                }
+                if let Some(own_end) = own_end
+                    && (is_renewal_due || !table.clients.is_up_to_date(client, now))
+                {
+                    let until = own_end.min(now + LEASE_TIME);
+                    let received = table.received();
+                    let invalidation = table.clients.extend(client, received, until, now);
+                    return (invalidation, until.saturating_duration_since(arrived));
                 }
             }
             let _ = timeout_at(renewal.into(), changed.changed()).await;
         }
     }
 
-    /// A client keeps nothing that the commands of its session touch, from this one on, as long as this lease lasts.
+    /// Note that a client caches nothing that the commands of its session touch, from the command `first` on. This
+    /// holds as long as its present lease lasts.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
-        self.table.lock().clients.name_session(client, (session, first));
+        self.table.lock().clients.name_session(client, RequestId { session, sequence: first });
     }
 
-    /// When the lease of this node ends.
+    /// When this node's trust as the leader ends, or else its lease. `None`: it has neither.
     fn own_end(&self) -> Option<Instant> {
-        let leading = self.trust.leading().map(|leading| leading.until);
-        leading.or_else(|| self.table.lock().lease.map(|lease| lease.until)).filter(|end| *end > Instant::now())
+        let end = match self.trust.leading() {
+            Some(leading) => leading.until,
+            None => self.table.lock().lease?.until,
+        };
+        (end > Instant::now()).then_some(end)
     }
 
-    /// This node is about to stop: its clients drop what they keep. Returns when they have, or when their leases have
+    /// Before this node stops, make its clients drop their caches. Returns when they have, or when their leases have
     /// ended.
     pub async fn end_clients(&self) {
         self.table.lock().is_stopping = true;
@@ -438,26 +512,30 @@ impl Leases {
 }
 
 impl LeaseTable {
+    /// See [`Leases::announce`].
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
-        let own = if self.clients.any(now) { self.heard(now) } else { committed };
+        let heard_here = if self.clients.any(now) { self.heard(now) } else { committed };
         let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
             committed
         } else {
-            self.holders.heard_by_all(committed, now).min(own)
+            self.holders.heard_by_all(committed, now).min(heard_here)
         };
         self.announced = self.announced.max(announced);
         announced
     }
 
-    /// This commit index is about to be sent. Returns whether it is new to the node.
+    /// Note that the commit index `index` is about to be sent to `node`. Returns whether it is new to the node.
     fn tell(&mut self, node: NodeId, index: u64) -> bool {
         let told = self.told.entry(node).or_default();
-        std::mem::replace(told, index.max(*told)) < index
+        let is_new = index > *told;
+        *told = index.max(*told);
+        is_new
     }
 
+    /// See [`Leases::lease`]. `leading` is `None` if this node may give no lease.
     fn lease(
         &mut self,
-        holder: (NodeId, u64),
+        holder: HolderId,
         request: &LeaseRequest,
         leading: Option<Leading>,
         arrived: Instant,
@@ -469,6 +547,7 @@ impl LeaseTable {
         let Some(leading) = leading else { return LeaseAnswer::default() };
         // What a node has heard of another leader says nothing about this one's entries.
         let heard = if leading.id.term == request.term { request.heard } else { 0 };
+        // A stopping node still records what the holder has heard, but extends no lease.
         let longest = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
         let first = self.received();
         let until = self.holders.renew(holder, heard, first, longest, arrived);

@@ -1,10 +1,14 @@
-//! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader
-//! tells such nodes at once that entries are committed, because their readers wait for that.
+//! The two tasks that send the messages of leases.
+//!
+//! * On a follower with readers, [`Leases::hold`] asks the leader for a lease, and renews it. Each request is also a
+//!   *report* of the last entry that the follower has heard.
+//! * On the leader, [`Leases::send_announcements`] tells such followers at once which entries they may apply, because
+//!   their readers wait for that.
 
 use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LeaseTable, Leases, NodeLease};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
-use crate::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
+use crate::peers::messages::{self, LEASE, LeaseAnswer, LeaseRequest};
 use futures_util::FutureExt;
 use keelfs_base::timing::{CLOCK_RATE_MARGIN, LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_net::{NodeId, Purpose};
@@ -15,39 +19,53 @@ use tokio::time::{sleep, timeout};
 /// The pause after a leader has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
+/// What [`Leases::hold`] does next.
+enum NextReport {
+    /// Send this request to this leader.
+    Send(LeaderId, LeaseRequest),
+    /// Send nothing for so long, unless something changes.
+    Wait(Duration),
+}
+
 impl Leases {
     /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
     pub async fn hold(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
         self.table.lock().run = run;
         loop {
             let mut changed = self.changed.subscribe();
-            match self.to_report(own) {
-                Ok((leader, request)) => {
-                    let sent = Instant::now();
-                    let answer = match peers.address_of(leader.node_id) {
-                        Some(address) => peers.ask((leader.node_id, address), KIND, &request, LEASE_TIME).await.ok(),
-                        None => None,
-                    };
-                    let answer = answer.map(|(answer, _)| answer);
-                    if !self.take(&request, answer, sent) && !request.ends {
-                        sleep(RETRY_AFTER).await;
-                    }
-                }
-                // Without a lease, there is nothing to report of an entry.
-                Err(wait) if !self.holds_lease() => {
+            match self.next_report(own) {
+                NextReport::Send(leader, request) => self.send_report(peers, leader.node_id, &request).await,
+                // Without a lease, new entries need no report. Only a reader ends the wait.
+                NextReport::Wait(wait) if !self.holds_lease() => {
                     drop(changed);
-                    let _ = timeout(wait, self.wanted.notified()).await;
+                    let _ = timeout(wait, self.lease_wanted.notified()).await;
                 }
-                Err(wait) => {
+                NextReport::Wait(wait) => {
                     let event = async {
                         tokio::select! {
                             _ = changed.changed() => {}
-                            () = self.wanted.notified() => {}
+                            () = self.lease_wanted.notified() => {}
                         }
                     };
                     let _ = timeout(wait, event).await;
                 }
             }
+        }
+    }
+
+    /// Send a request to the leader, and store the lease that it gives. Pauses if a lease was wanted and not given.
+    async fn send_report(&self, peers: &Peers, leader: NodeId, request: &LeaseRequest) {
+        let sent = Instant::now();
+        let response = match peers.address_of(leader) {
+            Some(address) => peers.ask((leader, address), LEASE, request, LEASE_TIME).await.ok(),
+            None => None,
+        };
+        let is_given = match response {
+            Some((answer, _)) => self.store_answer(request, answer, sent),
+            None => false,
+        };
+        if !is_given && !request.ends {
+            sleep(RETRY_AFTER).await;
         }
     }
 
@@ -59,63 +77,80 @@ impl Leases {
     /// As leader, tell the nodes with a lease how far they may apply. The others learn it with the next request.
     pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
         loop {
-            self.announcing.notified().await;
+            self.announcement_wanted.notified().await;
             if let Some((id, nodes)) = self.to_announce(own).filter(|(_, nodes)| !nodes.is_empty()) {
-                // The replies go first: their clients are waiting, and readers may not be.
+                // The replies to proposers go first: their clients are waiting, and readers may not be.
                 tokio::task::yield_now().await;
-                nodes.into_iter().for_each(|node| announce(peers, node, id));
+                for node in nodes {
+                    announce(peers, node, id);
+                }
             }
         }
     }
 
-    /// What this node has to report to its leader now. `Err`: nothing for so long, unless something changes.
-    fn to_report(&self, own: NodeId) -> Result<(LeaderId, LeaseRequest), Duration> {
+    /// Whether this node must send a request to its leader now: to get, renew or return its lease, or to report
+    /// entries.
+    fn next_report(&self, own: NodeId) -> NextReport {
         let leader = self.trust.leader().filter(|leader| leader.node_id != own && self.is_enabled());
-        let leader = leader.ok_or(LEASE_RENEW_AFTER)?;
-        let (mut table, now) = (self.table.lock(), Instant::now());
-        let is_read = table.last_read.is_some_and(|last| now < last + IDLE_TIME) && !table.is_stopping;
-        if !is_read && !table.clients.any(now) {
-            table.lease.take().ok_or(IDLE_TIME)?;
+        let Some(leader) = leader else { return NextReport::Wait(LEASE_RENEW_AFTER) };
+        let mut table = self.table.lock();
+        let now = Instant::now();
+
+        // A node without readers and clients returns its lease.
+        let has_readers = table.last_read.is_some_and(|last| now < last + IDLE_TIME) && !table.is_stopping;
+        if !has_readers && !table.clients.any(now) {
+            if table.lease.is_none() {
+                return NextReport::Wait(IDLE_TIME);
+            }
+            table.lease = None;
             let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
-            // It may arrive late, and must not end the next lease.
+            // This request may arrive late, and must not end the next lease. So that lease gets another `run`.
             table.run = table.run.wrapping_add(1 << 32);
-            return Ok((leader, request));
+            return NextReport::Send(leader, request);
         }
+
         let heard = match table.touches.received {
             Some(received) if received.term == leader.term => table.heard(now),
             _ => 0,
         };
-        let renewal =
-            table.lease.filter(|lease| lease.term == leader.term).map(|lease| lease.since + LEASE_RENEW_AFTER);
-        let due = if heard > table.confirmed { renewal.min(table.report_by) } else { renewal };
-        match due.filter(|due| now < *due) {
-            Some(due) => Err(due - now),
-            None => Ok((leader, table.report(leader.term, heard))),
+        // In these times, `None` means "now": it is less than any other time.
+        let lease_of_leader = table.lease.filter(|lease| lease.term == leader.term);
+        let renewal = lease_of_leader.map(|lease| lease.since + LEASE_RENEW_AFTER);
+        let has_news = heard > table.confirmed;
+        let due = if has_news { renewal.min(table.report_by) } else { renewal };
+        match due {
+            Some(due) if now < due => NextReport::Wait(due - now),
+            _ => NextReport::Send(leader, table.report(leader.term, heard)),
         }
     }
 
-    /// What the response to an append reports, in place of a request of its own. If the response is lost, changes wait
-    /// for the next renewal of the lease.
+    /// The report that the response to an append carries, which saves a separate request. If the response is lost,
+    /// changes wait for the next renewal of the lease.
     pub fn carried_report(&self) -> Option<LeaseRequest> {
-        let (mut table, now) = (self.table.lock(), Instant::now());
-        table.report_by.take();
+        let mut table = self.table.lock();
+        let now = Instant::now();
+        table.report_by = None;
         let term = table.lease?.term;
         if table.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
             return None;
         }
-        table.confirmed = table.heard(now);
-        let heard = table.confirmed;
+        let heard = table.heard(now);
+        table.confirmed = heard;
         Some(table.report(term, heard))
     }
 
-    /// The leader has answered a request that was sent at this time, or has not. Returns whether it gives a lease.
-    fn take(&self, request: &LeaseRequest, answer: Option<LeaseAnswer>, sent: Instant) -> bool {
-        let Some(answer) = answer else { return false };
+    /// Store the leader's answer to a request that was sent at the time `sent`. Returns whether the answer gives a
+    /// lease.
+    fn store_answer(&self, request: &LeaseRequest, answer: LeaseAnswer, sent: Instant) -> bool {
+        // The lease counts from before the leader got the request, and is shortened, so it ends here before it ends
+        // there.
         let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - CLOCK_RATE_MARGIN);
-        let (mut table, now) = (self.table.lock(), Instant::now());
+        let mut table = self.table.lock();
+        let now = Instant::now();
         table.confirmed = request.heard;
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
         if is_given {
+            // A lease that is extended without a gap keeps its first entry.
             let held = self.valid_lease(&table, now).filter(|lease| lease.term == request.term);
             let first = held.map_or(answer.first, |lease| lease.first);
             table.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
@@ -125,12 +160,12 @@ impl Leases {
         is_given
     }
 
-    /// The last entry that may be applied, and the nodes with a lease that do not know it yet.
+    /// The last entry that may be applied, and the nodes with a lease that do not know it yet. They now count as told.
     fn to_announce(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
         let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
         let mut table = self.table.lock();
         let announced = table.announced;
-        // Only the entries of this term have the leader's id.
+        // The log id is built from the leader's id, which is right only for the entries of its own term.
         if table.touches.received?.term != leader.term || announced < table.touches.term_began {
             return None;
         }
@@ -141,21 +176,24 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// A report that is about to be sent. From now on, answers wait for these entries.
+    /// Build a report that is about to be sent. From now on, local answers wait for the entries up to `heard`.
     fn report(&mut self, term: u64, heard: u64) -> LeaseRequest {
         self.reported = self.reported.max(heard);
         LeaseRequest { run: self.run, term, heard, ends: false }
     }
 }
 
+/// Tell a follower that it may apply the entries up to `id`, with an AppendEntries request that has no entries.
 fn announce(peers: &Peers, node: NodeId, id: LogId) {
     let vote = Vote { leader_id: id.leader_id, committed: true };
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
-    let (Ok(message), Some(address)) = (messages::append_message(&request), peers.address_of(node)) else { return };
+    let Ok(message) = messages::append_message(&request) else { return };
+    let Some(address) = peers.address_of(node) else { return };
     let link = peers.link(node, address, Purpose::Control);
-    // Nobody needs the response, so only a connection that is not ready needs a task.
+    // Nobody needs the response. So try to send at once, and spawn a task only if the connection is not ready.
     let mut sending = Box::pin(async move { drop(link.start(message, Instant::now() + LEASE_TIME).await) });
-    if sending.as_mut().now_or_never().is_none() {
+    let is_done = sending.as_mut().now_or_never().is_some();
+    if !is_done {
         tokio::spawn(sending);
     }
 }
