@@ -1,8 +1,12 @@
-//! Entries of the log, from peers that have applied them.
+//! Replaces damaged entries of the log with the copies of peers.
 //!
-//! An entry that a peer has applied is committed, so there is only one entry with its index, and it may replace any
-//! damaged one. It is accepted only if its id is the one that is known here, or, if none is known, if it fits its
-//! neighbours. [`crate::repair::bodies`] fetches bodies alone, also those of purged entries.
+//! Damage shows at two times. While the log is opened, it may find a gap, which [`supply`] fills. Later, a read may
+//! find a wrong checksum, and calls [`repair`]. In both cases the peer responds with [`serve`].
+//!
+//! A peer sends only entries that it has applied. Such an entry is committed, so there is only one entry with its
+//! index, and it may replace any damaged one. The copy is accepted only if its id is the one that is known here, or, if
+//! none is known, if it fits its neighbours. [`crate::repair::bodies`] fetches bodies alone, also those of purged
+//! entries.
 
 use crate::base::blocking::{blocking, durable, io_error};
 use crate::base::published::Published;
@@ -23,7 +27,7 @@ use std::time::{Duration, Instant};
 
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(5);
-/// How long peers are asked again that do not respond or do not have the entries. All nodes may be starting.
+/// For how long the peers are asked again if none sends the entries. All nodes may be starting.
 pub const PATIENCE: Duration = Duration::from_secs(15);
 /// How often they are asked.
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -34,17 +38,18 @@ const GAP_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(RESPONSE_BYTES_MAX <= APPEND_BYTES_MAX);
 
-/// Respond to a peer. Reads the disk.
-pub fn serve(log: &Log, published: &Published, Range { start, end }: Range<u64>) -> io::Result<Message> {
-    let applied_next = published.applied().0 + 1;
-    let entries = log.entries(start, end.min(applied_next), RESPONSE_BYTES_MAX, true).map_err(io_error)?;
+/// Respond to a peer's request for a range of entries. Reads the disk.
+pub fn serve(log: &Log, published: &Published, range: Range<u64>) -> io::Result<Message> {
+    let end = range.end.min(published.applied().0 + 1);
+    let with_bodies = true;
+    let entries = log.entries(range.start, end, RESPONSE_BYTES_MAX, with_bodies).map_err(io_error)?;
     let (entries, bodies) = messages::pack(entries).map_err(io_error)?;
     messages::message(FETCH_ENTRIES, &entries, bodies).map_err(io_error)
 }
 
 /// Fetch the entries of this range from the peer that has most of them, before the log is open. The membership is in
-/// the log, so `members` comes from the node's notes. This blocks, and must be called within a runtime, on a thread
-/// that may block.
+/// the log, so the caller passes the `members` that the node remembers elsewhere. This blocks, and must be called
+/// within a runtime, on a thread that may block.
 pub fn supply<P: Into<NodeAddress> + Clone>(
     own: &Identity,
     members: &BTreeMap<NodeId, P>,
@@ -56,7 +61,8 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
         tracing::warn!("entries of {range:?} are damaged here; asking the other nodes for them");
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let (mut best, mut why) = (Vec::<Entry>::new(), "there is no other node".to_string());
+            let mut best = Vec::<Entry>::new();
+            let mut why = "there is no other node".to_string();
             for (node, address) in peers.others() {
                 match fetch(&peers, node, address, range.clone()).await {
                     Ok(found) if found.len() > best.len() => best = found,
@@ -64,9 +70,9 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
                     Err(e) => why = format!("node {node}: {e}"),
                 }
             }
-            // The last entry of the range is only used for comparison.
-            let is_all = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
-            if is_all || Instant::now() >= deadline {
+            // The last entry of the range is only used for comparison, so the one before it is enough.
+            let is_complete = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
+            if is_complete || Instant::now() >= deadline {
                 if best.is_empty() {
                     tracing::error!("no other node has the entries of {range:?}: {why}");
                 }
@@ -77,9 +83,11 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
     })
 }
 
-/// The entries of a range that one node has, from the first one on.
+/// Fetch the consecutive entries of a range that one node has. They may begin late, if the node has purged the first
+/// ones.
 async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u64>) -> io::Result<Vec<Entry>> {
-    let (mut found, mut bytes) = (Vec::<Entry>::new(), 0);
+    let mut found = Vec::<Entry>::new();
+    let mut bytes = 0;
     loop {
         let from = found.last().map_or(range.start, |last| last.id.index + 1);
         if from >= range.end || bytes > GAP_BYTES_MAX {
@@ -87,10 +95,11 @@ async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u6
         }
         let (packed, bodies) = peers.ask((node, address), FETCH_ENTRIES, &(from..range.end), FETCH_TIME).await?;
         let entries = messages::unpack(packed, bodies).map_err(io_error)?;
-        let first = entries.first().map(|first| first.id.index);
-        let in_order = entries.iter().zip(first.unwrap_or(from)..).all(|(entry, index)| entry.id.index == index);
-        let follows = found.is_empty() || first == Some(from);
-        if entries.is_empty() || !in_order || !follows || first < Some(from) {
+        let Some(first) = entries.first().map(|entry| entry.id.index) else { return Ok(found) };
+        let are_consecutive = entries.iter().zip(first..).all(|(entry, index)| entry.id.index == index);
+        // Only the first response may begin later than it was asked to.
+        let begins_right = if found.is_empty() { first >= from } else { first == from };
+        if !are_consecutive || !begins_right {
             return Ok(found);
         }
         bytes += entries.iter().map(|entry| entry.command.len() + body_length(&entry.body) as usize).sum::<usize>();
@@ -98,8 +107,8 @@ async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u6
     }
 }
 
-/// Replace a damaged entry with an intact copy. Peers that do not have one are asked again for this time. The error is
-/// the damage, with the reason why it remains.
+/// Replace a damaged entry with an intact copy. If no peer has one, they are asked again for the time `patience`. The
+/// error is the damage, with the reason why it remains.
 pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: Duration) -> Result<(), StorageError> {
     let deadline = Instant::now() + patience;
     loop {
@@ -114,7 +123,9 @@ pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: 
     }
 }
 
-async fn try_once(parts @ Parts { log, peers, .. }: &Parts, index: u64) -> Result<NodeId, String> {
+/// Ask each peer once for a copy of the entry, and store the first good one. Returns its sender, or why there is none.
+async fn try_once(parts: &Parts, index: u64) -> Result<NodeId, String> {
+    let Parts { log, peers, .. } = parts;
     if log.entry_id(index).is_none() {
         return Err("it is not in the log".into());
     }
@@ -133,21 +144,24 @@ async fn try_once(parts @ Parts { log, peers, .. }: &Parts, index: u64) -> Resul
     Err(why)
 }
 
-/// `false`: this is not a copy of the entry that the log contains.
+/// Store a peer's copy of an entry. Returns `false` if it is not a copy of the entry that the log contains.
 async fn replace(log: &Log, entry: Entry) -> io::Result<bool> {
-    let known = log.clone();
-    let fits = blocking(move || Ok(known.accepts_entry(&entry).map_err(io_error)?.then_some(entry)));
-    let Some(entry) = fits.await? else { return Ok(false) };
-    durable(|done| log.repair_entry(entry, done)).await.map(|()| true)
+    let reader = log.clone();
+    let accepted = blocking(move || Ok(reader.accepts_entry(&entry).map_err(io_error)?.then_some(entry)));
+    let Some(entry) = accepted.await? else { return Ok(false) };
+    durable(|done| log.repair_entry(entry, done)).await?;
+    Ok(true)
 }
 
-/// The entries that the newest snapshot covers are kept for peers that lag a little. Purge them if one of them is
-/// damaged, or if the log does not contain the last one: after a crash between the install of a peer's snapshot and the
-/// purge, the log contains entries that were never committed. Bodies to which files refer remain, and are repaired when
-/// they are read.
+/// At a start, purge the entries up to `snapshot`, the last entry of the newest snapshot, if they are unusable.
+///
+/// These entries are kept only for peers that lag a little. They are unusable if one of them is damaged, or if the log
+/// does not contain `snapshot` itself. That happens after a crash between the install of a peer's snapshot and the
+/// purge, and the log then contains entries that were never committed. Bodies to which files refer remain, and are
+/// repaired when they are read.
 pub async fn purge_bad(log: &Log, snapshot: EntryId) -> io::Result<()> {
-    let is_ahead = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot.index);
-    let why = if is_ahead || log.entry_id(snapshot.index) == Some(snapshot) {
+    let is_purged = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot.index);
+    let why = if is_purged || log.entry_id(snapshot.index) == Some(snapshot) {
         let reading = log.clone();
         let damage = blocking(move || Ok(first_damage(&reading, snapshot.index + 1))).await?;
         let Some(damage) = damage else { return Ok(()) };
@@ -161,9 +175,10 @@ pub async fn purge_bad(log: &Log, snapshot: EntryId) -> io::Result<()> {
 
 /// The first damaged header or command before `end`. Other errors are reported by later readers.
 fn first_damage(log: &Log, end: u64) -> Option<StorageError> {
+    let with_bodies = false;
     let mut from = 0;
     loop {
-        match log.entries(from, end, RESPONSE_BYTES_MAX, false) {
+        match log.entries(from, end, RESPONSE_BYTES_MAX, with_bodies) {
             Ok(entries) => from = entries.last()?.id.index + 1,
             Err(damage @ StorageError::Damaged { .. }) => return Some(damage),
             Err(_) => return None,
@@ -171,7 +186,7 @@ fn first_damage(log: &Log, end: u64) -> Option<StorageError> {
     }
 }
 
-/// A damage, with the reason why it remains.
+/// A copy of the error `damage`, with the reason why it could not be repaired.
 pub fn unrepaired(damage: &StorageError, why: &str) -> StorageError {
     let mut damage = damage.again();
     if let StorageError::Damaged { what, .. } = &mut damage {

@@ -28,10 +28,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
 
 /// openraft with this state machine.
 pub type Raft = openraft::Raft<Types, Machine>;
 
+/// Committed entries. On the leader, each may come with the responder that takes the reply to its proposer.
 type Batch = VecDeque<EntryResponder<Types>>;
 
 /// The most entries that are applied between two publications.
@@ -39,6 +41,7 @@ const BATCH_ENTRIES_MAX: usize = 256;
 /// How long cheap entries are applied while other tasks wait.
 const INLINE_TIME: Duration = Duration::from_millis(5);
 
+/// Owns the state to which entries are applied. Queries read the published copies of it.
 pub struct Machine {
     state: State,
     /// The last applied entry, if there is one, and the membership.
@@ -55,10 +58,12 @@ impl Machine {
         machine
     }
 
-    /// A loaded state does not contain which entry was stamped last. It is none after `last`.
+    /// Record the last stamp of a state that comes from a snapshot. The snapshot does not say which entry had that
+    /// stamp, only that the entry is not after the snapshot's last one.
     fn note_loaded_stamp(&self) {
         if let Some(last) = &self.meta.last_log_id {
-            let (term, cluster) = (last.leader_id.term, self.state.cluster_time());
+            let term = last.leader_id.term;
+            let cluster = self.state.cluster_time();
             self.parts.published.note_stamp(published::LastStamp { index: 0, term, cluster, at: Instant::now() });
         }
     }
@@ -70,15 +75,15 @@ impl Machine {
             EntryPayload::Normal(proposal) => {
                 let Stamped { cluster, wall, request } = &*proposal.stamped;
                 let stamp = Stamp { index, cluster: *cluster, wall: *wall };
+                // This command may delete a snapshot of the tree, whose memory must not be freed on this thread.
                 if matches!(request.command, Command::Snapshot(_)) {
                     tokio::spawn(free_later(self.state.clone()));
                 }
                 let outcome = self.state.apply(stamp, request, body_length(&proposal.body).into());
-                let (term, cluster) = (entry.log_id.leader_id.term, self.state.cluster_time());
                 self.parts.published.note_stamp(published::LastStamp {
                     index: index.0,
-                    term,
-                    cluster,
+                    term: entry.log_id.leader_id.term,
+                    cluster: self.state.cluster_time(),
                     at: Instant::now(),
                 });
                 Applied::Outcome(outcome)
@@ -97,14 +102,19 @@ impl Machine {
     }
 
     fn may_take_long(&self, entry: &Entry) -> bool {
-        matches!(&entry.payload, EntryPayload::Normal(it) if self.state.may_take_long(&it.stamped.request.command))
+        let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+        self.state.may_take_long(&proposal.stamped.request.command)
     }
 
-    /// Apply and publish entries up to `upto`, and reply. Another thread can take over the other tasks meanwhile, but
-    /// that costs more than most entries. So this happens only for entries that may take long, and for many.
+    /// Apply and publish the entries of the batch up to the index `upto`, and reply.
+    ///
+    /// [`compute`] lets another thread take over the other tasks meanwhile, but that costs more than most entries. So
+    /// it is used only from the first entry that may take long, or after [`INLINE_TIME`].
     fn apply_up_to(&mut self, batch: &mut Batch, upto: u64) -> io::Result<()> {
-        let (is_due, end) = (|entry: &Entry| entry.log_id.index <= upto, Instant::now() + INLINE_TIME);
-        let is_cheap = |machine: &Machine, entry: &Entry| !machine.may_take_long(entry) && Instant::now() < end;
+        let inline_until = Instant::now() + INLINE_TIME;
+        let is_due = |entry: &Entry| entry.log_id.index <= upto;
+        let is_cheap =
+            |machine: &Machine, entry: &Entry| !machine.may_take_long(entry) && Instant::now() < inline_until;
         self.apply_while(batch, |machine, entry| is_due(entry) && is_cheap(machine, entry))?;
         if batch.front().is_some_and(|(entry, _)| is_due(entry)) {
             compute(|| self.apply_while(batch, |_, entry| is_due(entry)))?;
@@ -112,8 +122,11 @@ impl Machine {
         Ok(())
     }
 
+    /// Apply entries from the front of the batch while `goes_on` accepts them. Then publish the state, and reply.
     fn apply_while(&mut self, batch: &mut Batch, goes_on: impl Fn(&Machine, &Entry) -> bool) -> io::Result<()> {
-        let (mut replies, mut hashes, mut events) = (Vec::new(), Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut hashes = Vec::new();
+        let mut events = Vec::new();
         while let Some((entry, responder)) = batch.pop_front_if(|(entry, _)| goes_on(self, entry)) {
             let applied = self.apply_entry(&entry);
             // The cluster may have been upgraded while this node was down.
@@ -125,14 +138,19 @@ impl Machine {
             }
             hashes.push((self.state.applied(), self.state.hash()));
             events.extend(self.state.take_events().into_iter().map(|event| (raised_by(&entry), event)));
-            replies.extend(responder.map(|responder| (responder, applied)));
+            if let Some(responder) = responder {
+                replies.push((responder, applied));
+            }
         }
+
         if !hashes.is_empty() {
             self.parts.published.publish(&self.state, &hashes);
             self.parts.published.history.add(events, self.state.applied());
             self.parts.leases.apply();
         }
-        replies.into_iter().for_each(|(responder, applied)| responder.send(applied));
+        for (responder, applied) in replies {
+            responder.send(applied);
+        }
         Ok(())
     }
 
@@ -141,15 +159,45 @@ impl Machine {
         Some((StoredMeta::new(&self.meta)?, self.state.clone()))
     }
 
-    /// Record durably that all applied entries are committed. A state of a peer refers to the bodies of entries that
-    /// are applied here. The log will remove what contradicts that state, and after a power failure it may know a
-    /// smaller committed index.
+    /// Before an install, record durably that all applied entries are committed.
+    ///
+    /// The peer's state refers to bodies of entries that are applied here. But the log will remove the entries that may
+    /// contradict that state, and after a power failure it might not know that these ones were committed.
     async fn note_applied(&self) -> io::Result<()> {
         let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
         if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
             self.parts.log.save_committed(Some(last));
         }
+        // An empty append makes everything before it durable.
         durable(|done| self.parts.log.append(Vec::new(), done)).await
+    }
+
+    /// Make a peer's snapshot, which is staged on disk, the newest one, and purge the entries that it covers. Returns
+    /// its state, and the lock that keeps its bodies from being reclaimed.
+    async fn place_received(
+        &self,
+        meta: &SnapshotMeta,
+        received: Received,
+    ) -> io::Result<(State, OwnedMutexGuard<()>)> {
+        let Received { state, dead, staged, space } = received;
+        if meta.last_log_id.map(entry_id) != Some(staged.last()) {
+            return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
+        }
+        self.note_applied().await?;
+
+        let log = self.parts.log.clone();
+        let first = self.parts.retention.first_needed(&state);
+        let placed = blocking(move || {
+            snapshot::check_bodies(&log, &state, first, &dead)?;
+            log.place_snapshot(staged).map_err(io_error)?;
+            Ok(state)
+        });
+        let state = self.parts.failure.report_storage_error(placed.await)?;
+
+        if let Some(last) = &meta.last_log_id {
+            durable(|done| self.parts.log.purge(entry_id(*last), done)).await?;
+        }
+        Ok((state, space))
     }
 }
 
@@ -181,43 +229,35 @@ impl RaftStateMachine<Types> for Machine {
         Builder { meta, state: self.state.clone(), parts: self.parts.clone() }
     }
 
+    /// Replace the state with that of a snapshot.
+    ///
     /// By now openraft has removed the entries that contradict the snapshot, and the bodies are durable. One rename
-    /// makes the file the newest snapshot, and only then the state changes. So a crash leaves either the old or the new
-    /// state.
+    /// makes the file the newest snapshot, and only then does the state change. So a crash leaves either the old or the
+    /// new state.
     ///
     /// In between, the log purges the entries that the snapshot covers. openraft would purge them later, and some of
     /// them may never have been committed: a reader of the new state would use their bodies instead of the committed
     /// ones.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        let log = self.parts.log.clone();
         let (state, space) = match data {
-            SnapshotData::OnDisk(source) => (blocking(move || snapshot::adopt(&source, &log)).await?, None),
+            SnapshotData::OnDisk(source) => {
+                let log = self.parts.log.clone();
+                (blocking(move || snapshot::adopt(&source, &log)).await?, None)
+            }
             SnapshotData::Received(received) => {
-                let Received { state, dead, staged, space } = *received;
-                if meta.last_log_id.map(entry_id) != Some(staged.last()) {
-                    return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
-                }
-                self.note_applied().await?;
-                let first = self.parts.retention.first_needed(&state);
-                let placed = blocking(move || {
-                    snapshot::check_bodies(&log, &state, first, &dead)?;
-                    log.place_snapshot(staged).map_err(io_error)?;
-                    Ok(state)
-                });
-                let state = self.parts.failure.report_storage_error(placed.await)?;
-                if let Some(last) = &meta.last_log_id {
-                    durable(|done| self.parts.log.purge(entry_id(*last), done)).await?;
-                }
+                let (state, space) = self.place_received(meta, *received).await?;
                 (state, Some(space))
             }
         };
+
         let before = self.state.applied().0;
         self.parts.published.publish(&state, &[(state.applied(), state.hash())]);
         self.parts.published.history.restart(state.applied());
         if let Some(last) = &meta.last_log_id {
             self.parts.leases.replace(entry_id(*last));
         }
-        (self.state, self.meta) = (state, meta.clone());
+        self.state = state;
+        self.meta = meta.clone();
         self.note_loaded_stamp();
         // Only now the published state refers to the new bodies. Until here, nothing may be reclaimed.
         drop(space);
@@ -228,7 +268,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<SnapshotData>>> {
         let log = self.parts.log.clone();
         match blocking(move || snapshot::newest(&log)).await {
-            // Without space for another one, the next call finds the damage again.
+            // If there is no space for a new snapshot, the next call finds the damage again.
             Err(damage) if is_damage(&damage) => {
                 tracing::warn!("replacing the newest snapshot: {damage}");
                 self.get_snapshot_builder().await.build_snapshot().await.map(Some)
@@ -238,8 +278,11 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// A deleted snapshot may have millions of items of its own. This reference outlives those of readers, so that they are
-/// not freed on the thread that sends heartbeats.
+/// Keep a state for a moment, and then drop it on another thread.
+///
+/// A deleted snapshot of the tree may have millions of items of its own, which are freed with the last state that
+/// contains it. This reference outlives those of readers, so that the items are not freed on the thread that sends
+/// heartbeats.
 async fn free_later(state: State) -> io::Result<()> {
     /// A reader that keeps the state for longer frees the items itself. That costs time, and changes no result.
     const READERS_TIME: Duration = Duration::from_secs(1);
@@ -251,14 +294,15 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session whose kernel raises the events of this entry itself. It knows nothing of what an attribute has done.
+/// The session whose kernel raises the events of this entry itself, or session 0 if there is none. A compare-and-swap
+/// has none, because the kernel sees only that an attribute was set, and not what that has changed.
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return SessionId(0) };
     let Request { command, session, .. } = &proposal.stamped.request;
     if command.delivery().is_swap { SessionId(0) } else { *session }
 }
 
-/// The newest snapshot of this log. `None`: there is none.
+/// Describe the newest snapshot of this log to openraft. `newest` is its metadata, or `None` if there is no snapshot.
 fn on_disk(log: &Log, newest: Option<&StoredMeta>) -> io::Result<Snapshot<SnapshotData>> {
     let meta = newest.map(StoredMeta::snapshot_meta).transpose().map_err(io_error)?.unwrap_or_default();
     Ok(Snapshot { meta, snapshot: SnapshotData::OnDisk(log.clone()) })
@@ -283,8 +327,14 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
         // openraft may apply an entry before it is durable here, and the snapshot refers to its body.
         durable(|done| log.append(Vec::new(), done)).await?;
-        let (writing, state, stored) = (log.clone(), self.state.clone(), meta.clone());
-        match in_background(move || snapshot::write(&writing, &stored, &state)).await {
+
+        let written = {
+            let log = log.clone();
+            let state = self.state.clone();
+            let meta = meta.clone();
+            in_background(move || snapshot::write(&log, &meta, &state)).await
+        };
+        match written {
             // The former snapshot remains, and so do the entries after it. A later try may find space.
             Err(e) if is_full(&e) => {
                 tracing::warn!("no space for a snapshot: {e}");

@@ -1,8 +1,11 @@
-//! Staggered snapshots: all nodes have the same log, so a snapshot is due on all of them at the same entry.
+//! Staggered snapshots, so that the nodes are not all slowed down at once.
 //!
-//! To write a large one, each node waits for its slot. Slots follow from cluster time, which is the same on all nodes,
-//! so they need no messages. The leader goes last. A slot is as long as a snapshot takes on a busy machine. Cost: a
-//! restart may have to replay the entries of one round of slots more.
+//! All nodes have the same log, so a snapshot is due on all of them at the same entry. To write a large one, each node
+//! waits for its *slot* of time, which is as long as a snapshot takes on a busy machine. For example, with five members
+//! and a million inodes, each follower has 20 s in every 100 s. The leader goes last. Slots follow from cluster time,
+//! which is the same on all nodes, so they need no messages.
+//!
+//! Cost: a restart may have to replay the entries of one round of slots more.
 
 use keelfs_fs::ClusterTime;
 use std::time::Duration;
@@ -17,23 +20,26 @@ pub struct Schedule {
     pub rank: u64,
     pub members: u64,
     pub leads: bool,
-    /// In the state.
+    /// The number of inodes in the state.
     pub inodes: u64,
 }
 
 impl Schedule {
-    /// Whether to begin at this cluster time, after a wait that is measured by this node's steady clock.
+    /// Whether to begin a snapshot at the cluster time `now`. It has been due for `waited`, by the monotonic clock.
     pub fn may_begin(self, now: ClusterTime, waited: Duration) -> bool {
         let slot = Duration::from_secs(self.inodes / INODES_PER_SECOND);
-        // By then all others have had their slot. Cluster time alone would not do: it may stand still.
+        // After a whole round, all others have had their slot. So the leader begins then, and so does a follower that
+        // has missed its slot because cluster time stands still.
         let round = slot * (self.members + 1) as u32;
         waited >= round || (!self.leads && self.is_ours(now, slot))
     }
 
-    /// Only the first half of a slot: a snapshot that begins later ends in the next one.
+    /// Whether `now` is in the first half of this node's slot. A snapshot that begins later would end in the next slot.
     fn is_ours(self, ClusterTime(now): ClusterTime, slot: Duration) -> bool {
-        let slot = slot.as_nanos() as u64;
-        now / slot % self.members == self.rank && now % slot < slot / 2
+        let slot_ns = slot.as_nanos() as u64;
+        let current_rank = now / slot_ns % self.members;
+        let is_first_half = now % slot_ns < slot_ns / 2;
+        current_rank == self.rank && is_first_half
     }
 }
 

@@ -1,4 +1,7 @@
-//! Snapshots: the whole metadata at one log index, as bounded items in one file.
+//! Raft snapshots: the whole state at one log index, in one file.
+//!
+//! The state is exported as a sequence of *items* of bounded size, and an [`Importer`] builds it from them again. So
+//! neither the file nor a transfer to another node needs the whole encoded state in memory.
 //!
 //! A snapshot does not contain the bodies of entries. It refers to them by log index, which is the same on all nodes. A
 //! node that installs the snapshot of another one fetches the bodies that it lacks.
@@ -26,9 +29,10 @@ pub enum SnapshotData {
     Received(Box<Received>),
 }
 
+/// A peer's snapshot that is ready to be installed.
 pub struct Received {
     pub state: State,
-    /// This node has every body that it needs for `state`, except for these: no file refers to them any more.
+    /// This node has every body that it needs for `state`, except for these, to which no file refers in a later state.
     pub dead: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
@@ -36,8 +40,8 @@ pub struct Received {
     pub space: OwnedMutexGuard<()>,
 }
 
-/// Check again that this node has every body from `first` on to which a state refers, after openraft has removed
-/// entries that contradict the state. `dead`: the exceptions.
+/// Check that this node has every body from `first` on to which the state refers, except for the `dead` ones. An
+/// install checks this a second time after openraft has removed the entries that contradict the state.
 pub fn check_bodies(log: &Log, state: &State, first: LogIndex, dead: &BTreeSet<u64>) -> io::Result<()> {
     match state.live_bodies(first).find(|index| !dead.contains(&index.0) && !log.has_body(index.0)) {
         None => Ok(()),
@@ -71,8 +75,8 @@ pub fn encode(item: &Item) -> Result<Bytes, StorageError> {
 pub fn newest(log: &Log) -> io::Result<Option<StoredMeta>> {
     let purged = log.state().last_purged;
     let newest = log.newest_snapshot().map_err(io_error)?;
-    log.check_coverage(purged, newest.as_ref().map(|what| what.last)).map_err(io_error)?;
-    newest.map(|what| meta_of(&what)).transpose()
+    log.check_coverage(purged, newest.as_ref().map(|id| id.last)).map_err(io_error)?;
+    newest.map(|id| meta_of(&id)).transpose()
 }
 
 /// Verify the newest snapshot, and return a reader of its items.
@@ -84,12 +88,13 @@ pub fn open(log: &Log) -> io::Result<Option<(StoredMeta, SnapshotReader)>> {
     Ok(Some((meta_of(&reader.what())?, reader)))
 }
 
-fn meta_of(what: &SnapshotId) -> io::Result<StoredMeta> {
-    let meta: StoredMeta = payload::decode_formatted("snapshot meta", &what.meta).map_err(io_error)?;
-    if meta.last == what.last {
+/// Decode the metadata of a snapshot, and check that it names the same entry as the file.
+fn meta_of(id: &SnapshotId) -> io::Result<StoredMeta> {
+    let meta: StoredMeta = payload::decode_formatted("snapshot meta", &id.meta).map_err(io_error)?;
+    if meta.last == id.last {
         Ok(meta)
     } else {
-        Err(io::Error::other(format!("a snapshot of {:?} says that it is of {:?}", what.last, meta.last)))
+        Err(io::Error::other(format!("a snapshot of {:?} says that it is of {:?}", id.last, meta.last)))
     }
 }
 
@@ -121,11 +126,17 @@ fn add(importer: &mut Importer, item: &Bytes) -> io::Result<()> {
 /// The next items as the body of one message. Empty: there are no more.
 pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, StorageError>>>) -> io::Result<Bytes> {
     let mut body = BytesMut::new();
-    let fits = |body: &mut _, item: &Result<Bytes, _>| item.as_ref().map_or(true, |item| push_item(body, item));
     while body.len() < MESSAGE_BYTES
-        && let Some(item) = items.next_if(|item| fits(&mut body, item))
+        && let Some(item) = items.peek()
     {
-        item.map_err(io_error)?;
+        // An item that does not fit stays for the next message. An error is taken, and returned.
+        if let Ok(item) = item {
+            let was_added = push_item(&mut body, item);
+            if !was_added {
+                break;
+            }
+        }
+        items.next().transpose().map_err(io_error)?;
     }
     match items.peek() {
         Some(Ok(item)) if body.is_empty() => {

@@ -1,6 +1,11 @@
 //! openraft's log storage over [`Log`](keelfs_log::Log).
 //!
-//! How openraft 0.10.2 uses the readers (read in its source; check again with each new version):
+//! openraft calls [`Store`] to save its vote, to append, truncate and purge entries, and to read them again. A read is
+//! served from the [`Tail`] in memory if possible, and otherwise from the disk, where damaged entries are repaired on
+//! the way.
+//!
+//! Bodies are large, and only replication needs them. So it matters which reader openraft 0.10.2 uses for what (read in
+//! its source; check again with each new version):
 //!
 //! | method | caller | bodies |
 //! |---|---|---|
@@ -53,6 +58,13 @@ pub struct Store {
     tail: Arc<Mutex<Tail>>,
 }
 
+/// Whether a read from the disk includes the bodies of the entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bodies {
+    Read,
+    Skip,
+}
+
 impl Store {
     pub fn new(parts: Arc<Parts>) -> Store {
         Store { parts, tail: Arc::default() }
@@ -77,7 +89,7 @@ impl Store {
     }
 
     /// The first entries of a range: as many as `bytes_max` allows, but at least one, if the range is not empty.
-    async fn read(&self, range: Range<u64>, bytes_max: usize, bodies: bool) -> io::Result<Vec<Entry>> {
+    async fn read(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<Entry>> {
         let Range { start, end } = range;
         if range.is_empty() {
             return Ok(Vec::new());
@@ -89,8 +101,8 @@ impl Store {
         }
     }
 
-    /// The same, without an error for missing entries at the start.
-    async fn read_held(&self, range: Range<u64>, bytes_max: usize, bodies: bool) -> io::Result<Vec<Entry>> {
+    /// Like [`Store::read`], but it is no error if the first entries of the range are missing.
+    async fn read_held(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<Entry>> {
         let Range { start, end } = range;
         if let Some(entries) = self.tail.lock().get(start, end, bytes_max) {
             return Ok(entries);
@@ -100,14 +112,17 @@ impl Store {
     }
 
     /// Read the log. Damaged entries are repaired, each at most once.
-    async fn read_repaired(&self, range: Range<u64>, bytes_max: usize, bodies: bool) -> io::Result<Vec<log::Entry>> {
+    async fn read_repaired(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<log::Entry>> {
+        let Range { start, end } = range;
+        let with_bodies = bodies == Bodies::Read;
         let mut repaired = BTreeSet::new();
         loop {
-            let (log, Range { start, end }) = (self.parts.log.clone(), range.clone());
-            let read = blocking(move || log.entries(start, end, bytes_max, bodies).map_err(io_error)).await;
+            let log = self.parts.log.clone();
+            let read = blocking(move || log.entries(start, end, bytes_max, with_bodies).map_err(io_error)).await;
             let Err(error) = read else { return read };
             match storage_error(&error) {
-                Some(damage @ StorageError::Damaged { index: Some(index), .. }) if repaired.insert(*index) => {
+                Some(damage @ StorageError::Damaged { index: Some(index), .. }) if !repaired.contains(index) => {
+                    repaired.insert(*index);
                     entries::repair(&self.parts, *index, damage, entries::PATIENCE).await.map_err(io_error)?;
                 }
                 _ => return Err(error),
@@ -121,7 +136,7 @@ impl Store {
             if range.is_empty() {
                 return Ok(None);
             }
-            let piece = store.read(range.clone(), APPLY_BYTES, false).await?;
+            let piece = store.read(range.clone(), APPLY_BYTES, Bodies::Skip).await?;
             let next = range.start + piece.len() as u64;
             Ok(Some((piece, (store, next..range.end))))
         })
@@ -137,7 +152,7 @@ impl RaftLogReader<Types> for Store {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        let mut entries = self.read_held(range.clone(), APPLY_BYTES, false).await?;
+        let mut entries = self.read_held(range.clone(), APPLY_BYTES, Bodies::Skip).await?;
         let next = entries.last().map_or(range.end, |last| last.log_id.index + 1);
         entries.extend(self.pieces(next..range.end).try_concat().await?);
         Ok(entries)
@@ -146,14 +161,15 @@ impl RaftLogReader<Types> for Store {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let Some(bytes) = self.parts.log.vote() else { return Ok(None) };
         let mut vote = Vote::from(payload::decode_vote(&bytes).map_err(io_error)?);
-        vote.committed &= !bugs::is_enabled(Bug::VoteAfterRestart);
+        if bugs::is_enabled(Bug::VoteAfterRestart) {
+            vote.committed = false;
+        }
         Ok(Some(vote))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let end = self.held(start..end).end.min(start.saturating_add(APPEND_ENTRIES_MAX));
-        let range = start..end;
-        let mut entries = self.read(range, APPEND_BYTES_MAX, true).await?;
+        let mut entries = self.read(start..end, APPEND_BYTES_MAX, Bodies::Read).await?;
         entries.truncate(sendable(&entries));
         Ok(entries)
     }
@@ -164,16 +180,18 @@ impl RaftLogReader<Types> for Store {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let held = self.held(range.clone());
-        // The start stays as it is: openraft never applies entries that it may have purged.
+        // The start is not cut to what the log holds, because openraft never applies entries that it may have purged.
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             _ => held.start,
         };
-        self.pieces(from..held.end).map_ok(|piece| stream::iter(piece).map(without_body).map(Ok)).try_flatten().boxed()
+        let pieces = self.pieces(from..held.end);
+        pieces.map_ok(|piece| stream::iter(piece).map(without_body).map(Ok)).try_flatten().boxed()
     }
 }
 
-/// openraft reads up to 1,024 entries ahead of apply, which would keep their bodies in memory.
+/// Drop the body of an entry that is to be applied. openraft reads up to 1,024 entries ahead of apply, which would keep
+/// their bodies in memory.
 fn without_body(mut entry: Entry) -> Entry {
     if let EntryPayload::Normal(proposal) = &mut entry.payload {
         proposal.body = log::Body::Absent(body_length(&proposal.body));
@@ -183,16 +201,20 @@ fn without_body(mut entry: Entry) -> Entry {
 
 /// How many of these entries one request may contain: at least one.
 fn sendable(entries: &[Entry]) -> usize {
-    let (mut bytes, mut command_bytes) = (0, 0);
-    let fits = |entry: &&Entry| {
+    let mut bytes = 0;
+    let mut command_bytes = 0;
+    let mut count = 0;
+    for entry in entries {
         bytes += weight(entry);
-        command_bytes += match &entry.payload {
-            EntryPayload::Normal(proposal) => proposal.command.len(),
-            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-        };
-        bytes <= APPEND_BYTES_MAX && command_bytes <= APPEND_COMMAND_BYTES_MAX
-    };
-    entries.iter().take_while(fits).count().max(1)
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            command_bytes += proposal.command.len();
+        }
+        if bytes > APPEND_BYTES_MAX || command_bytes > APPEND_COMMAND_BYTES_MAX {
+            break;
+        }
+        count += 1;
+    }
+    count.max(1)
 }
 
 impl RaftLogStorage<Types> for Store {
@@ -211,8 +233,10 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // Every election begins here, and openraft's core does nothing else until this call returns.
-        if !vote.committed && vote.leader_id.node_id == self.parts.own {
+        // Every election begins with the candidate's vote for itself, and openraft's core does nothing else until this
+        // call returns. So this is where a campaign waits until no other leader can be trusted.
+        let is_campaign = !vote.committed && vote.leader_id.node_id == self.parts.own;
+        if is_campaign {
             self.parts.leases.trust.wait_for_own_vote().await;
         }
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
@@ -240,7 +264,9 @@ impl RaftLogStorage<Types> for Store {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let stored = entries.iter().map(payload::to_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)?;
-        let (syncs, bytes) = (self.parts.syncs.clone(), entries.iter().map(weight).sum());
+
+        let syncs = self.parts.syncs.clone();
+        let bytes = entries.iter().map(weight).sum();
         syncs.begin_append(bytes);
         let done = Box::new(move |result: Result<(), Arc<StorageError>>| {
             syncs.end_append(bytes);
@@ -248,10 +274,15 @@ impl RaftLogStorage<Types> for Store {
         });
         self.parts.leases.receive(&entries);
         self.parts.log.append(stored, done);
+
         let last = entries.last().map(|entry| entry.log_id.index);
         let mut tail = self.tail.lock();
-        entries.into_iter().for_each(|entry| tail.push(entry));
-        last.map(|last| self.parts.appended.send_replace(last));
+        for entry in entries {
+            tail.push(entry);
+        }
+        if let Some(last) = last {
+            self.parts.appended.send_replace(last);
+        }
         Ok(())
     }
 

@@ -21,6 +21,7 @@ pub struct Tail {
 }
 
 impl Tail {
+    /// Add an entry, and drop the oldest ones beyond the limits. After a gap in the indexes, the tail begins again.
     pub fn push(&mut self, entry: Entry) {
         if self.entries.back().is_some_and(|last| last.log_id.index + 1 != entry.log_id.index) {
             *self = Tail::default();
@@ -45,13 +46,15 @@ impl Tail {
         let first = self.entries.front()?.log_id.index;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
         let count = usize::try_from(to.checked_sub(from)?).ok()?;
+        let mut found = Vec::new();
         let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            let is_first = bytes == 0;
+        for entry in self.entries.iter().skip(skip).take(count) {
             bytes += weight(entry);
-            is_first || bytes <= bytes_max
-        };
-        let found: Vec<Entry> = self.entries.iter().skip(skip).take(count).take_while(fits).cloned().collect();
+            if bytes > bytes_max && !found.is_empty() {
+                break;
+            }
+            found.push(entry.clone());
+        }
         (!found.is_empty()).then_some(found)
     }
 }
@@ -59,11 +62,11 @@ impl Tail {
 /// The size of an entry in bytes, for limits. It is never zero.
 pub fn weight(entry: &Entry) -> usize {
     const ENTRY_BYTES: usize = 64;
-    ENTRY_BYTES
-        + match &entry.payload {
-            EntryPayload::Normal(proposal) => proposal.command.len() + body_length(&proposal.body) as usize,
-            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-        }
+    let payload_bytes = match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.command.len() + body_length(&proposal.body) as usize,
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    ENTRY_BYTES + payload_bytes
 }
 
 #[cfg(test)]
