@@ -1,9 +1,13 @@
-//! Bodies of entries, from one node to another.
+//! Copies the bodies of entries from one node to another.
 //!
-//! A body is identified by the index of its entry, which is the same on all nodes, so any node that has the body can
-//! send it. The checksums of the sender's log have been verified. A sender does not send a body that is
-//! *dead at index X*: no file refers to it in the committed state at X. A receiver that applies up to X before it
-//! answers linearizable reads does not need it. A live body that a witness has freed is unreadable there, not dead.
+//! A node needs this when it receives a snapshot, which refers to bodies but does not contain them, and when one of its
+//! own bodies is damaged. A body is identified by the index of its entry, which is the same on all nodes, so any node
+//! that has the body can send it. The sender verifies its checksums when it reads the body.
+//!
+//! For example, a [`Fetcher`] asks for the bodies 41 and 42. The peer sends body 41, but says that body 42 is *dead* at
+//! index 90: no file refers to it in the committed state after entry 90. The receiver does not need that body, because
+//! it applies entry 90 before it answers linearizable reads. A body to which a file refers is *live*. If a witness has
+//! freed a live body, it reports the body as unreadable, and never as dead.
 
 use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::published::Published;
@@ -31,7 +35,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const ASKED_MAX: usize = 256;
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
-/// After so many requests with a body that no node sends, the fetching of the others is given up too.
+/// After so many requests for which no node could send some body, [`Fetcher::fetch_missing`] gives up on the rest too.
 const FAILED_REQUESTS_MAX: usize = 16;
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
@@ -40,21 +44,27 @@ const REPAIR_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
-/// Respond to a peer. Reads the disk. Also returns the bodies that cannot be read.
+/// The `uncertain` indexes of [`all_missing`] if all bodies in the log can be trusted.
+pub const NONE_UNCERTAIN: Range<u64> = 0..0;
+
+/// Respond to a peer's request for bodies. Reads the disk. Also returns the indexes of the bodies that cannot be read.
 pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<(Message, Vec<LogIndex>)> {
-    let (mut found, mut bodies, mut bytes, mut unreadable) = (Vec::new(), Vec::new(), 0, Vec::new());
+    let mut found = Vec::new();
+    let mut bodies = Vec::new();
+    let mut bytes = 0;
+    let mut unreadable = Vec::new();
     for index in indexes {
         if bytes >= RESPONSE_BYTES_MAX {
             break;
         }
         found.push(match find(log, published, index) {
-            Ok(Ok(body)) => {
+            Ok(StoredBody::Live(body)) => {
                 let length = body.len();
                 bytes += length;
                 bodies.push(body);
                 FetchedBody::Here { length: length as u32 }
             }
-            Ok(Err(at)) => FetchedBody::Dead { at: at.0 },
+            Ok(StoredBody::Dead { at }) => FetchedBody::Dead { at: at.0 },
             Err(e) => {
                 unreadable.push(LogIndex(index));
                 FetchedBody::Unreadable { why: e.to_string() }
@@ -65,8 +75,18 @@ pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<
     Ok((response, unreadable))
 }
 
-/// The body of an entry, or the index at which no file refers to it.
-fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, LogIndex>, StorageError> {
+/// What this node can tell a peer about a body.
+#[derive(Debug, PartialEq, Eq)]
+enum StoredBody {
+    Live(Bytes),
+    /// No file refers to the body in the state after the entry `at`.
+    Dead {
+        at: LogIndex,
+    },
+}
+
+/// Read the body of an entry for a peer.
+fn find(log: &Log, published: &Published, index: u64) -> Result<StoredBody, StorageError> {
     // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
     if published.applied().0 < index {
         return Err(StorageError::NoBody { index });
@@ -78,21 +98,24 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
     // The state is read afterwards: the body may have been reclaimed meanwhile.
     let state = published.state();
     let is_dead = !state.refers_to(LogIndex(index)) || (read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead));
-    // The receiver may have no space for a dead body.
-    if is_dead { Ok(Err(state.applied())) } else { read.map(Ok) }
+    // A dead body is not sent even if it could be read, because the receiver may have no space for it.
+    if is_dead { Ok(StoredBody::Dead { at: state.applied() }) } else { read.map(StoredBody::Live) }
 }
 
-/// The next missing bodies to which `state` refers, at most [`ASKED_MAX`]. At `uncertain` indexes, only those of peers
-/// count.
+/// The first [`ASKED_MAX`] of [`all_missing`], found on another thread.
 pub async fn missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> io::Result<Vec<u64>> {
-    let (state, log) = (state.clone(), log.clone());
+    let state = state.clone();
+    let log = log.clone();
     blocking(move || Ok(all_missing(&log, &state, from, uncertain).take(ASKED_MAX).collect())).await
 }
 
+/// The indexes of the bodies from `from` on to which `state` refers, and which the log lacks.
+///
+/// The log's own entries at the `uncertain` indexes may never have been committed, so their bodies may be the wrong
+/// ones. At these indexes, only a body that was imported from a peer counts as present.
 pub fn all_missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> impl Iterator<Item = u64> {
-    let is_missing =
-        move |index: &u64| if uncertain.contains(index) { !log.has_import(*index) } else { !log.has_body(*index) };
-    state.live_bodies(from).map(|index| index.0).filter(is_missing)
+    let is_present = move |index| if uncertain.contains(&index) { log.has_import(index) } else { log.has_body(index) };
+    state.live_bodies(from).map(|index| index.0).filter(move |index| !is_present(*index))
 }
 
 /// Fetches bodies from peers into the log.
@@ -106,11 +129,12 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetch every missing body from `from` on that this node needs for `state`. At the `uncertain` indexes, which are all
-    /// above the purge point, the log's own bodies do not count: these entries may never have been committed. Peers
-    /// send only bodies of entries that they have applied ([`serve`]). `progress` gets the bytes of files that are
-    /// still missing. Returns the dead bodies. If no node sends some body, the others are fetched before this fails, so
-    /// that one damaged file does not cost the other files a copy.
+    /// Fetch every body from `from` on that this node needs for `state`, and lacks ([`all_missing`]). Returns the
+    /// indexes of those that turn out to be dead.
+    ///
+    /// The `uncertain` indexes must all be above the last purged entry. `progress` is called with the bytes of files
+    /// that are still missing. If no node sends some body, the others are fetched before this fails, so that one
+    /// damaged file does not cost the other files a copy.
     pub async fn fetch_missing(
         &mut self,
         state: &State,
@@ -120,29 +144,33 @@ impl Fetcher {
         progress: impl Fn(u64),
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
-        let bytes = |index| state.used_bytes(LogIndex(index));
-        let bytes_from =
-            |log: &Log, from| compute(|| all_missing(log, state, from, uncertain.clone()).map(bytes).sum());
-        let mut remaining: u64 = bytes_from(&self.log, from);
+        let used_bytes = |index| state.used_bytes(LogIndex(index));
+        let missing_bytes_from =
+            |log: &Log, from| compute(|| all_missing(log, state, from, uncertain.clone()).map(used_bytes).sum());
+        let mut remaining: u64 = missing_bytes_from(&self.log, from);
         let mut failures = Vec::new();
         loop {
-            // The horizon may overtake a witness on a slow link.
+            // A witness skips the bodies that it no longer needs: on a slow link, the horizon may rise faster than it
+            // fetches.
             let first = retention.first_needed(state);
             if first > from {
                 from = first;
-                remaining = bytes_from(&self.log, from);
+                remaining = missing_bytes_from(&self.log, from);
             }
             progress(remaining);
-            let (mut wanted, mut wanted_bytes) = (Vec::new(), 0);
+
+            // Ask for about one response at a time, so that the progress also moves on a slow link.
+            let mut wanted = Vec::new();
+            let mut wanted_bytes = 0;
             for index in missing(&self.log, state, from, uncertain.clone()).await? {
-                // About one response, so that the progress also moves on a slow link.
                 if wanted_bytes < RESPONSE_BYTES_MAX as u64 {
                     wanted.push(index);
-                    wanted_bytes += bytes(index);
+                    wanted_bytes += used_bytes(index);
                 }
             }
             let Some(last) = wanted.last() else { break };
             from = LogIndex(last + 1);
+
             match self.fetch(wanted).await {
                 Ok(more) => dead.extend(more),
                 Err(e) if e.kind() == io::ErrorKind::NotFound && failures.len() < FAILED_REQUESTS_MAX => {
@@ -152,43 +180,53 @@ impl Fetcher {
             }
             remaining = remaining.saturating_sub(wanted_bytes);
         }
-        failures.into_iter().next().map_or(Ok(dead), Err)
+        match failures.into_iter().next() {
+            Some(first_failure) => Err(first_failure),
+            None => Ok(dead),
+        }
     }
 
     /// Fetch these bodies from any node that has them. Returns the dead ones. Fails with `NotFound` if a node has
     /// responded, but cannot read some.
     pub async fn fetch(&mut self, mut wanted: Vec<u64>) -> io::Result<Vec<u64>> {
         let mut dead = Vec::new();
-        let (mut kind, mut why) = (io::ErrorKind::Other, "there is no other node".to_string());
-        for (position, node) in self.sources.clone().into_iter().enumerate() {
-            match self.fetch_from(node, &mut wanted, &mut dead).await {
+        let mut kind = io::ErrorKind::Other;
+        let mut why = "there is no other node".to_string();
+        for (position, (node, address)) in self.sources.clone().into_iter().enumerate() {
+            match self.fetch_from(node, address, &mut wanted, &mut dead).await {
                 Ok(()) if wanted.is_empty() => {
-                    // The nodes before this one may be witnesses, or silent.
+                    // Ask this node first next time. The nodes before it may be witnesses, or silent.
                     self.sources[..=position].rotate_right(1);
                     return Ok(dead);
                 }
-                Ok(()) => (kind, why) = (io::ErrorKind::NotFound, format!("node {} cannot read it", node.0)),
+                Ok(()) => {
+                    kind = io::ErrorKind::NotFound;
+                    why = format!("node {node} cannot read it");
+                }
                 // This disk is full, whichever node sends the body.
                 Err(e) if is_full(&e) => return Err(e),
-                Err(e) => why = format!("node {}: {e}", node.0),
+                Err(e) => why = format!("node {node}: {e}"),
             }
         }
         let first = wanted.first().copied().unwrap_or_default();
         Err(io::Error::new(kind, format!("cannot fetch the body of entry {first}: {why}")))
     }
 
-    /// Ask one node until it has responded for all. Bodies that are not stored here afterwards remain in `wanted`.
+    /// Ask one node until it has responded for all `wanted` bodies. Those that it could not send remain in `wanted`,
+    /// and the dead ones are added to `dead`.
     async fn fetch_from(
         &self,
-        node: (NodeId, SocketAddr),
+        node: NodeId,
+        address: SocketAddr,
         wanted: &mut Vec<u64>,
         dead: &mut Vec<u64>,
     ) -> io::Result<()> {
-        // The first ones, which the node cannot read.
+        // The bodies that the node cannot read collect at the front of `wanted`. This is their number.
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
-            let (found, body): (Vec<FetchedBody>, _) = self.peers.ask(node, FETCH_BODIES, &asked, FETCH_TIME).await?;
+            let (found, body): (Vec<FetchedBody>, _) =
+                self.peers.ask((node, address), FETCH_BODIES, &asked, FETCH_TIME).await?;
             let answered = found.len();
             if answered == 0 || answered > asked.len() {
                 return Err(io::Error::other(format!("{answered} responses for {} bodies", asked.len())));
@@ -211,14 +249,13 @@ impl Fetcher {
         if self.log.free_space().with_reserve < body.len() as u64 {
             return Err(disk_full("a peer's bodies"));
         }
-        let (mut imports, mut done) = (Vec::new(), BTreeSet::new());
+        let mut imports = Vec::new();
+        let mut settled = BTreeSet::new();
         for (&index, found) in asked.iter().zip(found) {
             match found {
                 FetchedBody::Here { length } => {
                     let bytes = messages::take(&mut body, length as usize).map_err(io_error)?;
-                    let (log, copy) = (self.log.clone(), bytes.clone());
-                    let accepts = move || log.accepts_body(index, &copy).map_err(io_error);
-                    if self.is_repair && !blocking(accepts).await? {
+                    if self.is_repair && !self.has_known_checksums(index, bytes.clone()).await? {
                         tracing::warn!(
                             "a peer sent another body of entry {index} than the one whose checksums are known here"
                         );
@@ -233,13 +270,19 @@ impl Fetcher {
                     continue;
                 }
             }
-            done.insert(index);
+            settled.insert(index);
         }
         messages::taken(&body).map_err(io_error)?;
         for imported in imports {
             imported.await?;
         }
-        Ok(done)
+        Ok(settled)
+    }
+
+    /// Whether a peer's copy of a body matches the checksums that this log has for it.
+    async fn has_known_checksums(&self, index: u64, copy: Bytes) -> io::Result<bool> {
+        let log = self.log.clone();
+        blocking(move || log.accepts_body(index, &copy).map_err(io_error)).await
     }
 }
 
@@ -249,19 +292,28 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     if !parts.needs_body(index) {
         return Err(unneeded());
     }
-    let (mut sources, leader) = (parts.current_peers(), parts.metrics.now().current_leader);
+    // Ask the data nodes before the witnesses, and among them the leader first.
+    let mut sources = parts.current_peers();
+    let leader = parts.metrics.now().current_leader;
     sources.sort_by_key(|(node, _)| (parts.published.state().is_witness(*node), Some(*node) != leader));
+
     let mut fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
-    if fetcher.fetch(vec![index.0]).await?.is_empty() { Ok(()) } else { Err(unneeded()) }
+    let dead = fetcher.fetch(vec![index.0]).await?;
+    if dead.is_empty() { Ok(()) } else { Err(unneeded()) }
 }
 
-/// Repair a body, unless it is being repaired, or could not be repaired recently. `recent`: such bodies, and until when
-/// they are not tried again.
+/// Repair a body, unless it is being repaired, or could not be repaired recently. `recent` maps the indexes of such
+/// bodies to the time until which they are not tried again. `damage` is for the log message.
 pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, index: LogIndex, damage: &str) {
     {
-        let (mut recent, now) = (recent.lock(), Instant::now());
+        let mut recent = recent.lock();
+        let now = Instant::now();
         recent.retain(|_, until| *until > now);
-        if recent.len() >= REPAIRING_MAX || recent.insert(index.0, now + REPAIR_AGAIN_AFTER).is_some() {
+        if recent.len() >= REPAIRING_MAX {
+            return;
+        }
+        let earlier_attempt = recent.insert(index.0, now + REPAIR_AGAIN_AFTER);
+        if earlier_attempt.is_some() {
             return;
         }
     }
@@ -296,6 +348,6 @@ mod tests {
         assert!(matches!(find(&log, &Published::new(state.clone()), 1), Err(StorageError::NoBody { index: 1 })));
         // The entry is applied and no file refers to its body, which is still there.
         state.skip(LogIndex(1));
-        assert_eq!(find(&log, &Published::new(state), 1).unwrap(), Err(LogIndex(1)));
+        assert_eq!(find(&log, &Published::new(state), 1).unwrap(), StoredBody::Dead { at: LogIndex(1) });
     }
 }

@@ -1,9 +1,10 @@
 //! Comparison of the replicas' states.
 //!
-//! Every few hundred entries, or every few seconds if there are fewer, a node asks the voters for the hash of their
-//! state at the index that it has just applied. If a majority of the voters has another hash than this node, this node
-//! is wrong. It fences itself: it serves nothing more, leaves Raft and ends. If the hashes differ and no majority
-//! agrees, the operator is informed and no node is fenced: two of five nodes that agree may both be wrong.
+//! All replicas must compute the same state, but a bug or bad memory can make one differ. So every few hundred entries,
+//! or every few seconds if there are fewer, a node asks the voters for the hash of their state at the index that it has
+//! just applied. If a majority of the voters agrees on another hash, this node has *diverged*: it serves nothing more,
+//! leaves Raft and ends. If the hashes differ and no majority agrees, the operator is informed and all nodes continue,
+//! because two of five nodes that agree may both be wrong.
 //!
 //! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So
 //! with more than 2000 entries per second, a difference is noticed after more entries, but not later.
@@ -27,12 +28,14 @@ use std::time::{Duration, Instant};
 const COMPARE_ENTRIES: u64 = 500;
 /// They are also compared after this time, if any entry was applied.
 const COMPARE_TIME: Duration = Duration::from_secs(10);
+/// How often the task checks whether a comparison is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long one response may take. The other node may have to apply the entry first.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
+    /// All hashes that are known agree, or a majority has this node's hash.
     Continue,
     /// Some hashes differ, and no majority agrees.
     Undecided,
@@ -40,8 +43,9 @@ enum Verdict {
     Diverged(u128),
 }
 
-/// Compare this node's state again and again. The result of the last comparison is `last`.
+/// Compare this node's state again and again. The result of each comparison is stored in `last`, for the node's status.
 pub async fn run(raft: Raft, parts: Arc<Parts>, last: Arc<Mutex<Comparison>>) {
+    // The index and the time of the previous comparison.
     let mut before: Option<(LogIndex, Instant)> = None;
     loop {
         until_next(LOOK_EVERY).await;
@@ -59,21 +63,24 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, last: Arc<Mutex<Comparison>>) {
     }
 }
 
-/// `Some`: this node is wrong, with the explanation.
+/// Compare the states after the entry `index`. Returns an explanation if this node has diverged.
 async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Option<String> {
     let Parts { own: node, peers, published, .. } = parts;
-    let (own, voters) = (published.hash_at(index)?, parts.voters());
-    let others = peers.others().into_iter().filter(|(node, _)| voters.all().contains(node));
-    let asked = others.map(async |node| {
-        let (hash, _): (Option<u128>, _) = peers.ask(node, HASH_AT, &index, ANSWER_TIME).await.ok()?;
-        Some((node.0, hash?))
+    let own = published.hash_at(index)?;
+    let voters = parts.voters();
+
+    let other_voters = peers.others().into_iter().filter(|(peer, _)| voters.all().contains(peer));
+    let asked = other_voters.map(async |(peer, address)| {
+        let (hash, _): (Option<u128>, _) = peers.ask((peer, address), HASH_AT, &index, ANSWER_TIME).await.ok()?;
+        Some((peer, hash?))
     });
     let mut hashes: BTreeMap<NodeId, u128> = join_all(asked).await.into_iter().flatten().collect();
     if voters.all().contains(node) {
         hashes.insert(*node, own);
     }
-    let of = |same: bool| hashes.iter().filter(|(_, hash)| (**hash == own) == same).map(|(node, _)| *node).collect();
-    *last.lock() = Comparison { index: index.0, agree: of(true), differ: of(false) };
+
+    let (agree, differ) = hashes.keys().copied().partition(|voter| hashes[voter] == own);
+    *last.lock() = Comparison { index: index.0, agree, differ };
     match decide(own, &hashes, &voters) {
         Verdict::Continue => None,
         Verdict::Undecided => {
@@ -93,7 +100,7 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
     }
 }
 
-/// After the report nothing more is served. Then leave Raft.
+/// Take this diverged replica out of service: report the failure, after which nothing more is served, and leave Raft.
 async fn stop_diverged(raft: &Raft, parts: &Parts, why: String) {
     tracing::error!("{why}");
     parts.failure.report(ReplicaFailure::Diverged(why));
@@ -102,6 +109,7 @@ async fn stop_diverged(raft: &Raft, parts: &Parts, why: String) {
     }
 }
 
+/// Check this node's hash `own` against the hashes of the voters that have responded.
 fn decide(own: u128, hashes: &BTreeMap<NodeId, u128>, voters: &Voters) -> Verdict {
     let have_majority = |hash: u128| voters.have_majority(|node| hashes.get(&node) == Some(&hash));
     let other = hashes.values().copied().find(|hash| *hash != own && have_majority(*hash));

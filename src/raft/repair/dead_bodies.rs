@@ -10,9 +10,9 @@
 //! * A stale read of a freed body fails as with any missing body. It never returns other bytes.
 //! * A later leader may send an older snapshot. The [install](super::install) does not need the freed bodies.
 //!
-//! Cost: until the node has caught up, its disk alone lacks the old contents of those files. So it frees them only if it
-//! has run out of space, and the leader's files fit afterwards. That is an estimate: clients may write more, and a few
-//! small bodies free no space. The node also cannot send freed bodies to a second node that lags.
+//! Cost: until the node has caught up, its disk alone lacks the old contents of those files. So it frees them only if
+//! it has run out of space, and the leader's files fit afterwards. That is an estimate: clients may write more, and a
+//! few small bodies free no space. The node also cannot send freed bodies to a second node that lags.
 
 use crate::base::blocking::{blocking, compute, io_error};
 use crate::members::disks::RECORD_BYTES;
@@ -42,8 +42,9 @@ pub fn among(state: &State, mut indexes: Vec<u64>) -> Vec<u64> {
 
 /// Respond to a peer: the disk space of the live bodies from `from` on.
 pub fn live_bytes(log: &Log, state: &State, from: LogIndex) -> u64 {
-    // A witness has freed most bodies.
-    state.live_bodies(from).map(|index| stored_bytes(log, index.0).unwrap_or_else(|| state.used_bytes(index))).sum()
+    // A witness has freed most bodies, so it can only count the bytes that files use of them.
+    let body_bytes = |index: LogIndex| stored_bytes(log, index.0).unwrap_or_else(|| state.used_bytes(index));
+    state.live_bodies(from).map(body_bytes).sum()
 }
 
 /// Free dead bodies whenever this node has refused data for lack of space.
@@ -56,7 +57,7 @@ pub async fn run(parts: Arc<Parts>) {
             Ok(bytes) => tracing::info!("freed {bytes} bytes of deleted or overwritten files, to catch up"),
             Err(e) => tracing::warn!("cannot free the space of deleted or overwritten files: {e}"),
         }
-        // Each round looks at all bodies.
+        // Each round looks at all bodies, so the pause grows with the time that this took.
         tokio::time::sleep(PAUSE_MIN.max(10 * begun.elapsed())).await;
     }
 }
@@ -67,42 +68,55 @@ pub async fn is_dead(parts: &Parts, index: u64) -> bool {
     ask_leader(parts, DEAD_BODIES, &indexes).await.is_ok_and(|dead| dead == Some(indexes))
 }
 
-/// Returns the number of freed bytes.
+/// Ask the leader which of this node's bodies are dead, and free them if that helps. Returns the number of freed bytes.
 async fn free(parts: &Parts) -> io::Result<u64> {
-    let (mut from, mut dead) = (0, Vec::new());
-    while let stored @ [.., last] = &parts.log.stored_bodies(from, ASKED_MAX)[..] {
+    let mut dead = Vec::new();
+    let mut from = 0;
+    loop {
+        let stored = parts.log.stored_bodies(from, ASKED_MAX);
+        let Some(last) = stored.last() else { break };
         from = last + 1;
         dead.extend(ask_leader::<Vec<u64>>(parts, DEAD_BODIES, &stored).await?.unwrap_or_default());
     }
     if bugs::is_enabled(Bug::FullNodeKeepsDeadBodies) {
         dead.clear();
     }
-    // An install relies on the bodies that it has found in the log, and changes which ones are needed.
+
+    // Wait for an install, which relies on the bodies that it has found in the log, and changes which ones are needed.
     let space = parts.space.clone().lock_owned().await;
+    // This node's own, older state may still need some of the dead bodies. Those are freed only if the node can then
+    // catch up.
     let (needed, unneeded): (Vec<u64>, Vec<u64>) =
         compute(|| dead.into_iter().partition(|index| parts.needs_body(LogIndex(*index))));
     let mut bytes = discard(parts, &unneeded, space).await?;
     if !needed.is_empty() && can_catch_up_without(parts, &needed).await? {
-        bytes += discard(parts, &needed, parts.space.clone().lock_owned().await).await?;
+        let space = parts.space.clone().lock_owned().await;
+        bytes += discard(parts, &needed, space).await?;
     }
     Ok(bytes)
 }
 
 /// Whether freeing these bodies gains enough space for the leader's live bodies that this node lacks.
 async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
-    let (log, state) = (&parts.log, parts.published.state());
+    let log = &parts.log;
+    let state = parts.published.state();
     let from = parts.retention.first_needed(&state).max(LogIndex(state.applied().0 + 1));
     let Some(live) = ask_leader::<u64>(parts, LIVE_BYTES, &from).await? else { return Ok(false) };
     let bytes_of = |indexes: &[u64]| indexes.iter().filter_map(|index| stored_bytes(log, *index)).sum();
     let fetched = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
     let space_after = log.free_space_after(compute(|| bytes_of(dead)));
-    Ok(space_after.all > log.free_space().all && space_after.with_reserve >= live.saturating_sub(fetched))
+    let gains_space = space_after.all > log.free_space().all;
+    let lacking = live.saturating_sub(fetched);
+    Ok(gains_space && space_after.with_reserve >= lacking)
 }
 
+/// The disk space of a body with its record. `None`: the log lacks the body.
 fn stored_bytes(log: &Log, index: u64) -> Option<u64> {
     log.body_length(index).map(|length| u64::from(length) + RECORD_BYTES as u64)
 }
 
+/// Remove these bodies from the log, and reclaim their space. Returns their bytes. `space` is the lock
+/// [`Parts::space`].
 async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io::Result<u64> {
     let bytes = compute(|| parts.log.discard_bodies(dead));
     let is_affected = |view: &Arc<State>| dead.iter().any(|index| view.refers_to(LogIndex(*index)));
@@ -110,10 +124,12 @@ async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io:
         tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
         parts.views.end_all();
     }
-    // Housekeeping does not wait for this lock, which the repeated tries to install a snapshot hold nearly always.
+    // The space is reclaimed here, because housekeeping may never get to it. Housekeeping does not wait for the lock,
+    // and the repeated attempts to install a snapshot hold it nearly always.
     let log = parts.log.clone();
     blocking(move || {
-        let reclaimed = log.reclaim(&|_| true).map_err(io_error);
+        let keeps_all_other_bodies = |_| true;
+        let reclaimed = log.reclaim(&keeps_all_other_bodies).map_err(io_error);
         drop(space);
         reclaimed
     })
@@ -121,11 +137,12 @@ async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io:
     Ok(bytes)
 }
 
-/// `None`: no other node is known to lead.
+/// Send a request to the leader, and return its response. `None`: no other node is known to lead.
 async fn ask_leader<A: DeserializeOwned>(parts: &Parts, kind: u8, request: &impl Serialize) -> io::Result<Option<A>> {
     let leader = parts.metrics.read(|metrics| metrics.current_leader);
     let Some(leader) = parts.current_peers().into_iter().find(|(node, _)| Some(*node) == leader) else {
         return Ok(None);
     };
-    Ok(Some(parts.peers.ask(leader, kind, request, ANSWER_TIME).await?.0))
+    let (response, _) = parts.peers.ask(leader, kind, request, ANSWER_TIME).await?;
+    Ok(Some(response))
 }

@@ -1,5 +1,8 @@
 //! Receiving a snapshot of the leader: the items, then the missing bodies, then openraft installs it.
 //!
+//! A follower gets a snapshot when it lacks entries that the leader has purged. The left side shows the leader's
+//! messages, and the right side what a task of the follower does. The leader then polls for the result.
+//!
 //! ```text
 //! begin ─ items ─ items ─ … ─ end │ import: each item becomes a part of the state at once
 //!                                 │ fetch: bodies to which the state refers and that this node lacks, made durable
@@ -14,14 +17,15 @@
 //! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees
 //! [dead bodies](super::dead_bodies), and the next transfer gets further.
 //!
-//! The bodies of entries that this node has applied are never fetched. The node may have freed them, and after a power
-//! failure the leader may not know that they are dead, until it commits with this node's help. They might not fit, and
+//! The bodies of entries that this node has applied are never fetched, even if the snapshot refers to them and they are
+//! missing. The node may have freed them as dead. After a power failure, the leader may not know that they are dead
+//! until it has committed entries again, for which it may need this node. Fetching them might not fit on the disk, and
 //! a witness cannot send them. If such a body was lost instead, reads and the scrub repair it, as without a transfer.
 //!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but most of the bodies have arrived by then.
 
-use super::bodies::{Fetcher, all_missing};
+use super::bodies::{Fetcher, NONE_UNCERTAIN, all_missing};
 use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::types::*;
 use crate::parts::Parts;
@@ -43,17 +47,21 @@ const QUEUED_ITEMS_MAX: usize = 2;
 /// A sender that has been silent for so long counts as dead.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The current transfer, if there is one.
+/// Receives the leader's snapshots.
 #[derive(Default)]
 pub struct Installer {
     current: Mutex<Option<Installation>>,
 }
 
+/// One transfer, and the handles of the task that installs it.
 struct Installation {
     from: NodeId,
-    name: u64,
+    /// The sender's number for this transfer.
+    number: u64,
+    /// The sequence number that the next message of items must have.
     next_sequence: u64,
-    /// An empty message marks the end. A channel that only closes means that the transfer has broken.
+    /// Passes the bodies of the messages to the task. An empty one marks the end. If the channel closes without it, the
+    /// transfer has broken.
     items: mpsc::Sender<Bytes>,
     progress: watch::Receiver<Progress>,
     /// Ends the install when the transfer is replaced.
@@ -80,26 +88,30 @@ impl Installer {
         from: NodeId,
         begin: SnapshotBegin,
     ) -> io::Result<Progress> {
-        let own = parts.metrics.now().vote;
-        if own > Vote::from(begin.vote) {
-            return Ok(Progress::Installed { vote: own.into() });
+        // The sender no longer leads, and learns that from the vote.
+        let own_vote = parts.metrics.now().vote;
+        if own_vote > Vote::from(begin.vote) {
+            return Ok(Progress::Installed { vote: own_vote.into() });
         }
+
+        // This node has applied everything that the snapshot contains, so it needs no transfer.
         let applied = parts.published.applied().0;
         if applied > 0 && begin.meta.last.index <= applied {
             let vote = accept(raft, begin.vote.into()).await?;
-            // The leader will count the snapshot's entries as stored here. But entries are applied before they are
-            // durable, and the response to a heartbeat does not wait for them either.
+            // Sync the log, because the leader will count the snapshot's entries as stored here. Entries are applied
+            // before they are durable, and the response to a heartbeat does not wait for them either.
             if !bugs::is_enabled(Bug::InstalledBeforeSync) {
                 durable(|done| parts.log.append(Vec::new(), done)).await?;
             }
             return Ok(Progress::Installed { vote: vote.into() });
         }
+
         let stop = CancellationToken::new();
         let (items, queue) = mpsc::channel(QUEUED_ITEMS_MAX);
         let (report, progress) = watch::channel(Progress::Working { bodies_fetched: 0 });
         let transfer = Installation {
             from,
-            name: begin.transfer,
+            number: begin.transfer,
             next_sequence: 0,
             items,
             progress,
@@ -107,7 +119,8 @@ impl Installer {
         };
         // This drops the former transfer, which stops it and unlocks the space.
         *self.current.lock().await = Some(transfer);
-        let (raft, parts) = (raft.clone(), parts.clone());
+        let raft = raft.clone();
+        let parts = parts.clone();
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let installed = install(&raft, &parts, from, begin, queue).await;
             if installed.as_ref().is_err_and(is_full) {
@@ -124,7 +137,7 @@ impl Installer {
 
     /// Respond to a later message: items, their end, or a question about the progress.
     pub async fn proceed(&self, from: NodeId, message: &Message) -> io::Result<Progress> {
-        let (name, sequence) = match message.kind {
+        let (number, sequence) = match message.kind {
             messages::SNAPSHOT_ITEMS => {
                 let SnapshotItems { transfer, sequence } = messages::header(message).map_err(io_error)?;
                 (transfer, Some(sequence))
@@ -132,7 +145,7 @@ impl Installer {
             _ => (messages::header(message).map_err(io_error)?, None),
         };
         let mut current = self.current.lock().await;
-        let is_meant = |transfer: &&mut Installation| transfer.from == from && transfer.name == name;
+        let is_meant = |transfer: &&mut Installation| transfer.from == from && transfer.number == number;
         let current = current.as_mut().filter(is_meant).ok_or_else(given_up)?;
         if let Some(sequence) = sequence {
             if sequence != current.next_sequence {
@@ -152,8 +165,8 @@ fn given_up() -> io::Error {
     io::Error::other("this snapshot transfer was given up; start again")
 }
 
-/// This node's vote after a message of this leader, by the rules of Raft. The leader treats the response as that of a
-/// follower.
+/// Let openraft handle the leader's vote as that of a heartbeat. Returns this node's vote afterwards: the leader's, or
+/// a higher one. The leader treats the response as that of a follower, so this node must have become one.
 async fn accept(raft: &Raft, leader: Vote) -> io::Result<Vote> {
     let heartbeat = AppendRequest { vote: leader, prev_log_id: None, entries: Vec::new(), leader_commit: None };
     match raft.append_entries(heartbeat).await.map_err(io_error)? {
@@ -162,7 +175,9 @@ async fn accept(raft: &Raft, leader: Vote) -> io::Result<Vote> {
     }
 }
 
-/// Everything that can fail must fail before openraft begins the install: then a failure ends the node.
+/// Do all steps of one transfer. Returns this node's vote afterwards.
+///
+/// Everything that can fail must fail before openraft begins the install, because a failure after that ends the node.
 async fn install(
     raft: &Raft,
     parts: &Parts,
@@ -173,29 +188,36 @@ async fn install(
     let space = parts.space.clone().lock_owned().await;
     let (state, bytes) = import(&begin, queue).await?;
     let meta = begin.meta.snapshot_meta().map_err(io_error)?;
+
+    let log = parts.log.clone();
     let nodes = parts.peers.addresses_of(&meta.last_membership).into_iter();
     let mut sources: Vec<_> = nodes.filter(|(node, _)| *node != parts.own).collect();
+    // The sender of the snapshot is asked first.
     sources.sort_by_key(|(node, _)| *node != from);
-    let log = parts.log.clone();
     let mut fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
+
     let copying = parts.catching_up.begin_copy(parts.own);
     let unapplied = LogIndex(parts.published.applied().0 + 1);
-    // Without an end: entries that a leader appends meanwhile may be truncated again, and their bodies with them.
-    // Fetched bodies remain.
+    // No unapplied entry is trusted, not even one that a leader appends meanwhile. It may be truncated again, and its
+    // body with it, whereas fetched bodies remain.
     let uncertain = unapplied.0..u64::MAX;
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
         parts.retention.hear(state.applied());
     }
     let progress = |remaining| copying.note(remaining);
     let mut dead = fetcher.fetch_missing(&state, &parts.retention, unapplied, uncertain, progress).await?;
+    // The missing bodies of applied entries are not fetched, and must not fail the install.
     let first = parts.retention.first_needed(&state);
-    compute(|| dead.extend(all_missing(&log, &state, first, 0..0).take_while(|index| *index < unapplied.0)));
+    compute(|| dead.extend(all_missing(&log, &state, first, NONE_UNCERTAIN).take_while(|index| *index < unapplied.0)));
+
+    // The log estimates the size from its own snapshot, which may be small. The new file is about as long as its items.
     let (free, needed) = log.space_for_snapshot();
-    // The own snapshot may be small. The file of this one is about as long as its items.
     if free < needed.max(bytes + bytes / 8) {
         return Err(disk_full("a peer's snapshot"));
     }
-    // The lock on the space is moved along, so that the next transfer waits until this has ended.
+
+    // The lock on the space moves into the closure, so that the next transfer waits for it even if this task is
+    // cancelled.
     let staged = blocking(move || {
         snapshot::check_bodies(&log, &state, first, &dead)?;
         let staged = snapshot::stage(&log, &begin.meta, &state)?;
@@ -208,7 +230,8 @@ async fn install(
 
 /// Import items as they arrive. Returns the state, and the number of bytes of its items.
 async fn import(begin: &SnapshotBegin, mut queue: mpsc::Receiver<Bytes>) -> io::Result<(State, u64)> {
-    let (mut importer, mut bytes) = (Importer::new(), 0);
+    let mut importer = Importer::new();
+    let mut bytes = 0;
     loop {
         let body = match tokio::time::timeout(SILENCE_MAX, queue.recv()).await {
             Ok(Some(body)) => body,
@@ -217,7 +240,8 @@ async fn import(begin: &SnapshotBegin, mut queue: mpsc::Receiver<Bytes>) -> io::
         };
         if body.is_empty() {
             let meta = begin.meta.clone();
-            return Ok((blocking(move || snapshot::finish(importer, &meta)).await?, bytes));
+            let state = blocking(move || snapshot::finish(importer, &meta)).await?;
+            return Ok((state, bytes));
         }
         bytes += body.len() as u64;
         importer = snapshot::import(importer, body).await?;
@@ -234,7 +258,7 @@ mod tests {
         let (report, progress) = watch::channel(Progress::Working { bodies_fetched: 7 });
         let stop = CancellationToken::new().drop_guard();
         let transfer =
-            Installation { from: 1, name: 5, next_sequence: 0, items: mpsc::channel(1).0, progress, _stop: stop };
+            Installation { from: 1, number: 5, next_sequence: 0, items: mpsc::channel(1).0, progress, _stop: stop };
         let installer = Installer { current: Mutex::new(Some(transfer)) };
         let question = messages::answer(SNAPSHOT_PROGRESS, &5u64);
         assert!(matches!(installer.proceed(1, &question).await, Ok(Progress::Working { bodies_fetched: 7 })));

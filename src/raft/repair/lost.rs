@@ -1,7 +1,7 @@
 //! Bodies that a recovered cluster lacks, because its node was catching up when the others were lost.
 //!
-//! The scrub may take days to get to them, and a restart forgets its findings. So the recovery leaves a note, and the
-//! node reports these bodies from each start on, until no file refers to them.
+//! The scrub may take days to get to them, and a restart forgets its findings. So `keelfs recover` writes the sidecar
+//! file `lost`, and the node reports these bodies from each start on, until no file refers to them.
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 const LOST_FILE: &str = "lost";
 
-/// Where to look for the lost bodies. A note is too short to list them.
+/// Where to look for the lost bodies, and how many they are. A sidecar file is too short to list them.
 #[derive(Serialize, Deserialize)]
 pub struct LostRange {
     pub within: RangeInclusive<LogIndex>,
@@ -26,14 +26,17 @@ pub fn find(log: &Log, state: &State, within: RangeInclusive<LogIndex>) -> Vec<L
     live.filter(|index| log.lacks_body(index.0)).collect()
 }
 
+/// Record the range of these sorted indexes. An empty list clears the record.
 pub fn save(log: &Log, lost: &[LogIndex]) -> io::Result<()> {
     let ends = lost.first().zip(lost.last());
-    let note = ends.map(|(first, last)| LostRange { within: *first..=*last, count: lost.len() as u64 });
-    log.write_named_note(LOST_FILE, &codec::encode(LOST_FILE, &note).map_err(io_error)?, true)
+    let range = ends.map(|(first, last)| LostRange { within: *first..=*last, count: lost.len() as u64 });
+    let durable = true;
+    log.write_named_note(LOST_FILE, &codec::encode(LOST_FILE, &range).map_err(io_error)?, durable)
 }
 
+/// The recorded range. `None`: no bodies are lost, or the file cannot be read.
 pub async fn load(log: &Log) -> Option<LostRange> {
     let log = log.clone();
-    let note = blocking(move || Ok(log.named_note(LOST_FILE))).await.ok()??;
-    codec::decode(LOST_FILE, &note).ok()?
+    let Ok(Some(bytes)) = blocking(move || Ok(log.named_note(LOST_FILE))).await else { return None };
+    codec::decode::<Option<LostRange>>(LOST_FILE, &bytes).ok().flatten()
 }

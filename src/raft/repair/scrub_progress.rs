@@ -1,4 +1,8 @@
-//! What the scrub remembers across restarts. A pass over a terabyte takes days.
+//! What the [scrub](super::scrub) remembers across restarts, in two sidecar files of the log: how far its pass has
+//! come, and which bodies are damaged.
+//!
+//! A pass over a terabyte takes days, so it must not begin again at each start. Both files are only hints: they are not
+//! synced, and a file that is missing or unreadable counts as empty.
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
@@ -9,14 +13,15 @@ use serde::{Deserialize, Serialize};
 
 const PROGRESS_FILE: &str = "scrub";
 const DAMAGE_FILE: &str = "damage";
-/// So many indexes fit into a note.
+/// So many indexes fit into a sidecar file.
 const DAMAGED_ENTRIES_MAX: usize = 24;
 
+/// How far the scrub has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubProgress {
-    /// The entry at which the current pass continues. `None`: it has ended.
+    /// The entry at which the current pass continues. `None`: no pass is in progress.
     pub next: Option<u64>,
-    /// The damaged parts before that entry which were not repaired.
+    /// How many damaged parts the pass has found before that entry, and has not repaired.
     pub unrepaired: u64,
     /// When a pass last ended, since 1970.
     pub ended_seconds: Option<u64>,
@@ -27,7 +32,7 @@ impl ScrubProgress {
         load(log, PROGRESS_FILE).await
     }
 
-    /// After a failure, the next start reads some data again.
+    /// If this fails, the next start only reads some data again.
     pub async fn save(self, log: &Log) {
         save(log, PROGRESS_FILE, self).await;
     }
@@ -45,13 +50,14 @@ pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
 
 async fn load<T: DeserializeOwned + Default>(log: &Log, name: &'static str) -> T {
     let log = log.clone();
-    let note = blocking(move || Ok(log.named_note(name))).await.unwrap_or_default();
-    note.and_then(|note| codec::decode(name, &note).ok()).unwrap_or_default()
+    let bytes = blocking(move || Ok(log.named_note(name))).await.unwrap_or_default();
+    bytes.and_then(|bytes| codec::decode(name, &bytes).ok()).unwrap_or_default()
 }
 
 async fn save(log: &Log, name: &'static str, value: impl Serialize + Send + 'static) {
     let log = log.clone();
-    let write = move || log.write_named_note(name, &codec::encode(name, &value).map_err(io_error)?, false);
+    let durable = false;
+    let write = move || log.write_named_note(name, &codec::encode(name, &value).map_err(io_error)?, durable);
     if let Err(error) = blocking(write).await {
         tracing::debug!("cannot write the note {name}: {error}");
     }

@@ -1,9 +1,11 @@
 //! The whole state from a peer, if this node's snapshot is damaged and its log does not reach back to the first entry.
 //!
-//! It is fetched before Raft starts, and the peer streams its current state. What a peer has applied is committed, so
-//! it may replace anything here. The vote and the later entries of the log remain. The order is the same as in
-//! [`super::install`]: the bodies, then the snapshot file, then the purge of contradicting entries. A crash leaves the
-//! damaged snapshot or the new one.
+//! Such a node cannot rebuild its state, so it fetches one before Raft starts ([`fetch_snapshot`]). The peer streams
+//! its current state, one message of items for each request ([`Exports`]).
+//!
+//! What a peer has applied is committed, so it may replace anything here. The vote and the later entries of the log
+//! remain. The order is the same as in [`super::install`]: the bodies, then the snapshot file, then the purge of
+//! contradicting entries. A crash leaves the damaged snapshot or the new one.
 
 use super::bodies::Fetcher;
 use crate::base::blocking::{blocking, durable, is_full};
@@ -30,7 +32,7 @@ use tokio::sync::mpsc;
 
 /// How long one response may take.
 const MESSAGE_TIME: Duration = Duration::from_secs(30);
-/// How long peers are asked again that cannot send a state. All nodes may be starting.
+/// For how long the peers are asked again if none can send a state. All nodes may be starting.
 const PATIENCE: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// A receiver that has been silent for so long counts as dead.
@@ -44,9 +46,12 @@ pub struct Exports {
     current: Mutex<BTreeMap<NodeId, Export>>,
 }
 
+/// One state that is being sent.
 struct Export {
     meta: StoredMeta,
+    /// The bodies of the next responses. The channel closes after the last one.
     items: Arc<tokio::sync::Mutex<mpsc::Receiver<Bytes>>>,
+    /// When the receiver last sent a request.
     asked: Instant,
 }
 
@@ -56,11 +61,12 @@ impl Exports {
         if sequence == 0 {
             self.begin(raft, to).await?;
         }
-        let found = self.current.lock().get_mut(&to).map(|export| {
+        let (meta, items) = {
+            let mut current = self.current.lock();
+            let export = current.get_mut(&to).context("this transfer has not begun")?;
             export.asked = Instant::now();
             (export.meta.clone(), export.items.clone())
-        });
-        let (meta, items) = found.context("this transfer has not begun")?;
+        };
         let body = items.lock().await.recv().await;
         let ended = body.is_none();
         if ended {
@@ -69,11 +75,13 @@ impl Exports {
         Ok(messages::message(FETCH_STATE, &FetchedState { meta, ended }, body.unwrap_or_default())?)
     }
 
+    /// Take the current state for the node `to`, and start a thread that encodes it as fast as that node asks.
     async fn begin(&self, raft: &Raft, to: NodeId) -> anyhow::Result<()> {
-        let current = raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.current()))).await;
-        let (meta, state) = current?.context("no entry is applied here yet")?;
+        let applied = raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.current()))).await;
+        let (meta, state) = applied?.context("no entry is applied here yet")?;
         let (send, items) = mpsc::channel(1);
         let export = Export { meta, items: Arc::new(tokio::sync::Mutex::new(items)), asked: Instant::now() };
+
         let mut current = self.current.lock();
         current.retain(|_, export| export.asked.elapsed() < SILENCE_MAX);
         if current.len() >= EXPORTS_MAX && !current.contains_key(&to) {
@@ -81,6 +89,7 @@ impl Exports {
         }
         current.insert(to, export);
         drop(current);
+
         let runtime = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || {
             let mut items = state.export().map(|item| snapshot::encode(&item)).peekable();
@@ -126,6 +135,7 @@ pub async fn fetch_snapshot(
     }
 }
 
+/// Fetch the state of one node and its bodies, and store it as the newest snapshot. Returns the index of that state.
 async fn fetch_from(
     log: &Log,
     peers: &Arc<Peers>,
@@ -135,28 +145,40 @@ async fn fetch_from(
 ) -> io::Result<u64> {
     let (meta, state) = receive(peers, node, address).await?;
     let held = log.state();
+    // An older state would leave a gap before the first entry of the log.
     if held.last_purged.is_some_and(|purged| purged.index > meta.last.index) {
         return Err(io::Error::other(format!("it is only at entry {}", meta.last.index)));
     }
+
+    // The sender of the state is asked first for the bodies.
     let mut sources = peers.others();
     sources.sort_by_key(|(source, _)| *source != node);
     let mut fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, is_repair: false };
-    // The bodies of entries that are not known to be committed may differ.
-    let trusted = log.committed().or(held.last_purged).map_or(0, |id| id.index + 1);
-    let uncertain = trusted..held.last.map_or(trusted, |last| last.index + 1);
-    let dead = fetcher.fetch_missing(&state, retention, LogIndex(0), uncertain, |_| ()).await?;
-    let (writing, stored, first) = (log.clone(), meta.clone(), retention.first_needed(&state));
-    blocking(move || {
-        snapshot::check_bodies(&writing, &state, first, &dead)?;
-        snapshot::write(&writing, &stored, &state)
-    })
-    .await?;
-    if log.entry_id(meta.last.index) != Some(meta.last) {
+    // The bodies of entries that are not known to be committed may differ from the committed ones.
+    let first_uncertain = log.committed().or(held.last_purged).map_or(0, |id| id.index + 1);
+    let uncertain = first_uncertain..held.last.map_or(first_uncertain, |last| last.index + 1);
+    let ignore_progress = |_| ();
+    let dead = fetcher.fetch_missing(&state, retention, LogIndex(0), uncertain, ignore_progress).await?;
+
+    let first = retention.first_needed(&state);
+    {
+        let log = log.clone();
+        let meta = meta.clone();
+        blocking(move || {
+            snapshot::check_bodies(&log, &state, first, &dead)?;
+            snapshot::write(&log, &meta, &state)
+        })
+        .await?;
+    }
+
+    let log_continues_snapshot = log.entry_id(meta.last.index) == Some(meta.last);
+    if !log_continues_snapshot {
         durable(|done| log.purge(meta.last, done)).await?;
     }
     Ok(meta.last.index)
 }
 
+/// Receive the items of a node's state, and import them.
 async fn receive(peers: &Peers, node: NodeId, address: SocketAddr) -> io::Result<(StoredMeta, State)> {
     let mut importer = Importer::new();
     for sequence in 0u64.. {
