@@ -1,17 +1,33 @@
-//! The requests that Raft sends.
+//! openraft's network: how the requests of Raft travel to the other nodes, over TCP.
 //!
-//! Each peer has three connections: for votes, heartbeats and transfers of leadership; for entries; for snapshots. So
-//! large messages delay neither a heartbeat (an AppendEntries without entries, on the control connection) nor an
-//! election.
+//! openraft has no transport of its own. It asks [`Network`] for a [`Connection`] to each peer, and calls that for each
+//! request. For example, the leader replicates entry 42 to a follower:
 //!
-//! Decision about time: openraft suggests one heartbeat interval for each AppendEntries, but leaves the limit to us.
-//! Entries get [`APPEND_TIME`], because their response comes after the follower's fsync. A heartbeat waits for no disk.
-//! It gets two intervals, because openraft sends no further one meanwhile (`core/heartbeat/worker.rs`).
+//! 1. [`Connection::append`] encodes the request as a [message](messages): a kind, a header with the command, and a
+//!    body with the written data.
+//! 2. A [`Link`] writes the message as one frame, with a call number and checksums. A link is one TCP connection, with
+//!    TLS if the cluster has certificates. It connects when it is first used, and again after a loss.
+//! 3. The follower passes the message to its own openraft (`Replica::handle`), and responds when the entry is on its
+//!    disk.
+//! 4. The link finds the call by its number. The response becomes openraft's result, and also tells the leader how much
+//!    space the follower has, and which entries it has [heard](crate::leases).
 //!
-//! Decision about elections: a failed transfer of a message is never a response. A peer that could not be asked has
-//! granted nothing.
+//! Meanwhile, the next entries are on their way already ([`pipeline`](mod@super::pipeline)).
 //!
-//! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::leases)).
+//! Raft uses three links to each peer, so that large messages delay neither a heartbeat nor an election:
+//!
+//! | link | carries | time limit |
+//! |---|---|---|
+//! | `Control` | heartbeats (AppendEntries without entries), votes, transfers of leadership | two intervals for a heartbeat |
+//! | `Append` | entries | [`APPEND_TIME`], and more while many bytes are in flight |
+//! | `Snapshot` | the items of a snapshot | [`SNAPSHOT_MESSAGE_TIME`] for each message |
+//!
+//! Invariants:
+//!
+//! * Entries are sent in order, on one link. Nothing is resent here: openraft gets the error, and tries again.
+//! * A failure of the network is never turned into a response. A peer that could not be asked has granted no vote.
+//! * The commit index in a message covers only entries that every holder of a [lease](crate::leases) has heard.
+//! * A leader transfers leadership only after all its leases have ended.
 
 use super::pipeline::{AppendResponse, Rpc, bytes_of, last_of, pipeline};
 use crate::base::blocking::{blocking, io_error};
@@ -39,8 +55,8 @@ use std::time::{Duration, Instant};
 
 /// How long an AppendEntries may take: transfer and fsync on a slow machine.
 const APPEND_TIME: Duration = Duration::from_secs(8);
-/// A request gets a further second for each so many bytes in flight. Otherwise the end of a full pipeline would time out
-/// on a slow link, and be sent twice.
+/// A request gets a further second for each so many bytes in flight. Otherwise the end of a full pipeline would time
+/// out on a slow link, and be sent twice.
 const SLOW_LINK_BYTES_PER_SECOND: u64 = 128 << 10;
 /// How long the response to one message of a snapshot may take.
 const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
@@ -50,9 +66,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Identifies transfers of snapshots. The receiver distinguishes them by sender and this number.
 static NEXT_TRANSFER: AtomicU64 = AtomicU64::new(1);
 
-/// How a transfer of a snapshot ends.
+/// How the transfer of a snapshot has ended.
 enum TransferEnd {
-    /// The receiver has installed it or needs nothing, or it knows a higher vote.
+    /// The receiver has installed the snapshot or does not need it, or it knows a higher vote.
     Done(SnapshotResponse<Types>),
     Failed(StreamingError<Types>),
 }
@@ -76,39 +92,41 @@ impl From<io::Error> for TransferEnd {
 pub struct Network(pub Arc<Parts>);
 
 impl Network {
-    fn connection(&self, node: NodeId, at: &Member, purpose: Purpose) -> Connection {
-        Connection { node, at: at.address.clone(), purpose, parts: self.0.clone() }
+    fn connection(&self, node: NodeId, member: &Member, purpose: Purpose) -> Connection {
+        Connection { node, first_address: member.address.clone(), purpose, parts: self.0.clone() }
     }
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
-    async fn new_client(&mut self, node: NodeId, at: &Member) -> Connection {
-        self.connection(node, at, Purpose::Append)
+    async fn new_client(&mut self, node: NodeId, member: &Member) -> Connection {
+        self.connection(node, member, Purpose::Append)
     }
 
-    async fn new_heartbeat_client(&mut self, node: NodeId, at: &Member) -> Connection {
-        self.connection(node, at, Purpose::Control)
+    async fn new_heartbeat_client(&mut self, node: NodeId, member: &Member) -> Connection {
+        self.connection(node, member, Purpose::Control)
     }
 
-    async fn new_snapshot_client(&mut self, node: NodeId, at: &Member) -> Connection {
-        self.connection(node, at, Purpose::Snapshot)
+    async fn new_snapshot_client(&mut self, node: NodeId, member: &Member) -> Connection {
+        self.connection(node, member, Purpose::Snapshot)
     }
 }
 
-/// A peer, for one purpose of openraft.
+/// openraft's client for one peer and one purpose. It owns no socket, but looks up the peer's [`Link`] when it sends.
 #[derive(Clone)]
 pub struct Connection {
     node: NodeId,
-    /// Its address in the membership when this client was made.
-    at: String,
-    /// Votes use the control connection instead: openraft uses the same client for entries and for votes.
+    /// The peer's address when this client was made. It is used if the current membership lacks the peer.
+    first_address: String,
+    /// Which link this client uses. Votes always use `Control`, although openraft sends them through the client for
+    /// entries.
     purpose: Purpose,
     parts: Arc<Parts>,
 }
 
-/// openraft backs off if there is no connection, or no usable response. After other errors it tries again at once.
+/// Convert the error of a call for openraft. If the request may have arrived, openraft tries again at once. If there is
+/// no connection, or no usable response, the peer counts as unreachable, and openraft backs off.
 fn rpc_error(error: io::Error) -> RPCError<Types> {
     match error.get_ref().and_then(|error| error.downcast_ref::<NetError>()) {
         Some(lost) if lost.may_have_arrived() => RPCError::Network(NetworkError::new(lost)),
@@ -116,21 +134,24 @@ fn rpc_error(error: io::Error) -> RPCError<Types> {
     }
 }
 
+/// The error after which openraft backs off.
 fn unreachable(why: impl ToString) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
 
 impl Connection {
-    /// The connection to the node's current address. A name may get another address at any time.
+    /// The link to the peer's current address. A name may get another address at any time.
     fn link(&self, purpose: Purpose) -> Rpc<Link> {
-        let (peers, membership) = (&self.parts.peers, self.parts.metrics.membership());
-        let at = membership.get_node(&self.node).map_or(&self.at, |member| &member.address);
+        let peers = &self.parts.peers;
+        let membership = self.parts.metrics.membership();
+        let at = membership.get_node(&self.node).map_or(&self.first_address, |member| &member.address);
         match peers.address(self.node, at) {
             Some(address) => Ok(peers.link(self.node, address, purpose)),
             None => Err(unreachable(format!("the address {at:?} of node {} is unknown", self.node))),
         }
     }
 
+    /// Send a request without a body, and wait at most `time` for the header of the response.
     async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         purpose: Purpose,
@@ -142,31 +163,44 @@ impl Connection {
         response.map(|(answer, _)| answer).map_err(rpc_error)
     }
 
+    /// The time limit of an AppendEntries request. openraft suggests one heartbeat interval, but leaves the limit to
+    /// us.
+    ///
+    /// Entries get more time, because their response comes after the follower's fsync. A heartbeat waits for no disk.
+    /// It gets only two intervals, because openraft sends no further one meanwhile (`core/heartbeat/worker.rs`).
     fn append_time(&self, option: &RPCOption) -> Duration {
         if self.purpose == Purpose::Control { 2 * option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIME) }
     }
 
-    /// Send one request on this connection. Returns the future of its response, which also reports the state of the
-    /// peer's disk.
+    /// Send one AppendEntries request. Returns as soon as the link has queued it, with the future of its response.
     async fn append(
         &self,
         link: &Link,
         mut request: AppendRequest,
         time: Duration,
     ) -> Rpc<impl Future<Output = AppendResponse> + use<>> {
+        // The follower may apply only what every holder of a lease has heard, and only what it has after this request.
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
-        let (previous, last) = (request.prev_log_id, last_of(&request));
-        request.leader_commit.min(last).inspect(|id| self.parts.leases.note_told(self.node, id.index));
+        let previous = request.prev_log_id;
+        let last = last_of(&request);
+        if let Some(applicable) = request.leader_commit.min(last) {
+            self.parts.leases.note_told(self.node, applicable.index);
+        }
+
         let message = messages::append_message(&request).map_err(unreachable)?;
         drop(request);
         let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
-        let (node, parts) = (self.node, self.parts.clone());
+
+        let node = self.node;
+        let parts = self.parts.clone();
         Ok(async move {
             let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
             let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
             parts.disks.receive(node, disk);
-            messages::report(&response).inspect(|report| parts.leases.hear(node, report));
-            // After "unreachable", openraft waits before it tries again.
+            if let Some(report) = messages::report(&response) {
+                parts.leases.hear(node, &report);
+            }
+            // A follower with a full disk counts as unreachable, so that openraft waits before it tries again.
             answer.result(previous, last).map_err(|why| unreachable(format!("node {node} {why}")))
         })
     }
@@ -176,9 +210,12 @@ impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResponse {
-        self.append(&self.link(self.purpose)?, request, self.append_time(&option)).await?.await
+        let link = self.link(self.purpose)?;
+        let response = self.append(&link, request, self.append_time(&option)).await?;
+        response.await
     }
 
+    /// Send the requests of `input` in order, without waiting for each response. Returns the stream of their results.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -188,18 +225,22 @@ impl RaftNetworkV2<Types> for Connection {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let (link, time) = (self.link(self.purpose)?, self.append_time(&option));
-            let in_flight = Arc::new(AtomicU64::new(0));
+            let link = self.link(self.purpose)?;
+            let time = self.append_time(&option);
+            let bytes_in_flight = Arc::new(AtomicU64::new(0));
             Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
-                let (connection, link, in_flight) = (self.clone(), link.clone(), in_flight.clone());
+                let connection = self.clone();
+                let link = link.clone();
+                let bytes_in_flight = bytes_in_flight.clone();
                 async move {
+                    // The request waits behind the bytes in flight, so its time limit grows with them.
                     let bytes = bytes_of(&request) as u64;
-                    let bytes_before = in_flight.fetch_add(bytes, Ordering::Relaxed);
-                    let transfer = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
-                    let response = connection.append(&link, request, time + transfer).await?;
-                    // The pipeline moves this future a dozen times.
+                    let bytes_before = bytes_in_flight.fetch_add(bytes, Ordering::Relaxed);
+                    let travel_time = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
+                    let response = connection.append(&link, request, time + travel_time).await?;
+                    // The future is boxed because it is large, and the pipeline moves it a dozen times.
                     Ok(Box::pin(response.inspect_ok(move |_| {
-                        in_flight.fetch_sub(bytes, Ordering::Relaxed);
+                        bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
                     })))
                 }
             }))
@@ -207,7 +248,7 @@ impl RaftNetworkV2<Types> for Connection {
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        // The voter syncs first. openraft counts a late response, as long as the campaign lasts.
+        // The voter syncs its vote before it responds. openraft counts a late response, as long as the campaign lasts.
         self.ask_for_vote(messages::VOTE, request, APPEND_TIME).await
     }
 
@@ -223,16 +264,22 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
-        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers
-        // have ended the leases already, because openraft accepts no changes once a transfer has begun.
         if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
             return Err(unreachable("the term of this transfer is over"));
         }
+        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers
+        // have ended the leases already, because openraft accepts no changes once a transfer has begun.
         self.parts.leases.end_promises().await;
-        // The next leader must soon have all entries. On this connection, they come before the request.
-        let purpose = if *request.to_node_id() == self.node { self.purpose } else { Purpose::Control };
-        let (vote, last) = ((*request.from_leader()).into(), request.last_log_id().copied().map(entry_id));
-        let transfer = Transfer { from: vote, to: *request.to_node_id(), last };
+
+        // The successor must soon have all entries. So its request uses the link of the entries, and arrives after
+        // them.
+        let successor = *request.to_node_id();
+        let purpose = if successor == self.node { self.purpose } else { Purpose::Control };
+        let transfer = Transfer {
+            from: (*request.from_leader()).into(),
+            to: successor,
+            last: request.last_log_id().copied().map(entry_id),
+        };
         let Transferred::Accepted = self.ask(purpose, messages::TRANSFER, &transfer, option.hard_ttl()).await?;
         Ok(Ok(()))
     }
@@ -256,6 +303,7 @@ impl RaftNetworkV2<Types> for Connection {
 }
 
 impl Connection {
+    /// Send a request of the kind `VOTE` or `PRE_VOTE`.
     async fn ask_for_vote(&self, kind: u8, request: VoteRequest<Types>, time: Duration) -> Rpc<VoteResponse<Types>> {
         if !self.parts.leases.trust.may_vote() {
             return Err(unreachable("this node may not campaign yet: another leader may be trusted"));
@@ -266,38 +314,49 @@ impl Connection {
             transfer: request.leadership_transfer_from.is_some(),
         };
         let answer: messages::VoteAnswer = self.ask(Purpose::Control, kind, &request, time).await?;
-        let (vote, last_log_id) = (answer.vote.into(), answer.last.map(log_id));
-        Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id })
+        Ok(VoteResponse {
+            vote: answer.vote.into(),
+            vote_granted: answer.granted,
+            last_log_id: answer.last.map(log_id),
+        })
     }
 
+    /// Send the newest snapshot, and then poll the receiver ([`install`](crate::repair::install)). Any response can end
+    /// the transfer, with success too. So each end is a [`TransferEnd`], which `?` returns at once.
     async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, TransferEnd> {
-        let none = || io::Error::other("there is no snapshot to send");
+        let no_snapshot = || io::Error::other("there is no snapshot to send");
         self.tell_horizon().await?;
-        // First ask whether the receiver needs it. Opening a snapshot reads all of it, which may take longer than the
-        // receiver waits.
+
+        // First ask whether the receiver needs the snapshot. Opening a snapshot reads all of it, which may take longer
+        // than the receiver waits.
         let log = self.parts.log.clone();
-        self.begin(vote, blocking(move || snapshot::newest(&log)).await?.ok_or_else(none)?).await?;
+        let newest = blocking(move || snapshot::newest(&log)).await?.ok_or_else(no_snapshot)?;
+        self.begin_transfer(vote, newest).await?;
+
         let log = self.parts.log.clone();
-        let (meta, reader) = blocking(move || snapshot::open(&log)).await?.ok_or_else(none)?;
-        let transfer = self.begin(vote, meta).await?;
+        let (meta, reader) = blocking(move || snapshot::open(&log)).await?.ok_or_else(no_snapshot)?;
+        let transfer = self.begin_transfer(vote, meta).await?;
         let mut items = reader.peekable();
         for sequence in 0.. {
+            // The reader moves to the blocking thread, and comes back with the next items.
             let (body, rest) = blocking(move || snapshot::next_items(&mut items).map(|body| (body, items))).await?;
             if body.is_empty() {
                 break;
             }
             items = rest;
-            self.progress(messages::SNAPSHOT_ITEMS, &SnapshotItems { transfer, sequence }, body).await?;
+            self.send_in_transfer(messages::SNAPSHOT_ITEMS, &SnapshotItems { transfer, sequence }, body).await?;
         }
-        self.progress(messages::SNAPSHOT_END, &transfer, Bytes::new()).await?;
+        self.send_in_transfer(messages::SNAPSHOT_END, &transfer, Bytes::new()).await?;
+
         // The receiver now fetches bodies, without a time limit.
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
-            self.progress(messages::SNAPSHOT_PROGRESS, &transfer, Bytes::new()).await?;
+            self.send_in_transfer(messages::SNAPSHOT_PROGRESS, &transfer, Bytes::new()).await?;
         }
     }
 
-    /// The snapshot may be older than a new witness, which would then fetch all bodies.
+    /// If the peer is a witness, send it the horizon before a snapshot. The snapshot may be from before the witness was
+    /// added, and the witness would then fetch all bodies like a data node.
     async fn tell_horizon(&self) -> Rpc<()> {
         let state = self.parts.published.state();
         if !state.is_witness(self.node) {
@@ -306,16 +365,19 @@ impl Connection {
         self.ask(self.purpose, messages::HORIZON, &state.horizon(), SNAPSHOT_MESSAGE_TIME).await
     }
 
-    /// Begin a transfer, which ends the former one. Returns its number.
-    async fn begin(&self, vote: Vote, meta: StoredMeta) -> Result<u64, TransferEnd> {
+    /// Begin the transfer of a snapshot, which ends the former transfer. Returns the number of the new one.
+    async fn begin_transfer(&self, vote: Vote, meta: StoredMeta) -> Result<u64, TransferEnd> {
         let transfer = NEXT_TRANSFER.fetch_add(1, Ordering::Relaxed);
         let request = SnapshotBegin { transfer, vote: vote.into(), meta };
-        self.progress(messages::SNAPSHOT_BEGIN, &request, Bytes::new()).await.map(|()| transfer)
+        self.send_in_transfer(messages::SNAPSHOT_BEGIN, &request, Bytes::new()).await?;
+        Ok(transfer)
     }
 
-    async fn progress<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Result<(), TransferEnd> {
+    /// Send one message of a snapshot's transfer. `Ok` means that the transfer continues.
+    async fn send_in_transfer<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Result<(), TransferEnd> {
         let response = call(&self.link(self.purpose)?, kind, request, body, SNAPSHOT_MESSAGE_TIME).await;
-        match response.map_err(rpc_error)?.0 {
+        let (progress, _) = response.map_err(rpc_error)?;
+        match progress {
             Progress::Working { .. } => Ok(()),
             Progress::Installed { vote } => Err(TransferEnd::Done(SnapshotResponse::new(vote.into()))),
             Progress::Failed { why } => {

@@ -1,11 +1,14 @@
-//! The AppendEntries requests to one follower: several are in flight, and none is sent that a later one can replace.
+//! The leader's AppendEntries requests to one follower: several are in flight at once, and small ones are combined.
 //!
-//! openraft makes a request whenever it is asked for one and has new entries or a new commit index
-//! (`replication/stream_state.rs`). Each request costs both nodes more than a small entry does, so it is asked late:
+//! openraft provides the requests as a stream. Whenever the stream is polled, it makes one request of all new entries
+//! and the newest commit index (`replication/stream_state.rs`). Each request costs both nodes more than a small entry
+//! does, so the stream is polled late:
 //!
-//! * A commit index waits for the next entries. That halves the messages of a change. Nodes with readers are told at
-//!   once ([`leases`](crate::leases)).
+//! * A new commit index waits for the next entries. For example, the request with entry 43 also says that entry 42 is
+//!   committed. That halves the messages of a change. Nodes with readers are told at once ([`leases`](crate::leases)).
 //! * While a small request has no response, the next entries are gathered.
+//!
+//! Requests are sent in order, and their results reach openraft in the same order.
 
 use crate::base::types::*;
 use crate::storage::tail::weight;
@@ -16,17 +19,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Requests go on while the follower's disk syncs: no change is visible before each node with readers has heard of it.
-/// A connection serves 1,024 requests at once, and has at most 32 MiB in flight.
+/// The most requests in flight. Requests must go on while the follower's disk syncs, because no change is visible
+/// before each node with readers has heard of it. So this is just below the 1,024 requests that a connection serves at
+/// once.
 const REQUESTS_MAX: usize = 1000;
+/// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;
 /// How long a commit index waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long entries are gathered at most, so that a distant follower still has several requests in flight.
 const GATHER_TIME: Duration = Duration::from_millis(2);
-/// After a larger request, the next one follows at once.
+/// Entries are gathered only after a request of at most so many bytes.
 const SMALL_BYTES: usize = 64 << 10;
 
+/// The result of a call to a peer, as openraft expects it.
 pub type Rpc<T> = Result<T, RPCError<Types>>;
 /// The result of one request.
 pub type AppendResponse = Rpc<AppendResult>;
@@ -38,6 +44,13 @@ struct InFlight {
     bytes: usize,
 }
 
+/// A request with entries that was passed on.
+struct LastRequest {
+    last_index: u64,
+    bytes: usize,
+}
+
+/// The size of the entries in this request.
 pub fn bytes_of(request: &AppendRequest) -> usize {
     request.entries.iter().map(weight).sum()
 }
@@ -47,28 +60,41 @@ pub fn last_of(request: &AppendRequest) -> Option<LogId> {
     request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
-/// Take each request when it is worth sending.
-fn paced(
-    input: impl Stream<Item = AppendRequest> + Send + Unpin,
+/// Delays the polls of openraft's stream of requests.
+struct Pacer<S> {
+    input: S,
+    /// The last index of this node's log.
     appended: watch::Receiver<u64>,
     in_flight: watch::Receiver<InFlight>,
-) -> impl Stream<Item = AppendRequest> + Send {
-    stream::unfold((input, appended, in_flight, None), async |(mut input, mut appended, mut in_flight, sent)| {
-        if let Some((last, bytes)) = sent {
-            let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > last)).await;
-            if bytes <= SMALL_BYTES {
-                let _ = timeout(GATHER_TIME, in_flight.wait_for(|all| all.requests == 0)).await;
-            }
-        }
-        in_flight.wait_for(|all| all.bytes < BYTES_MAX).await.ok()?;
-        let request = input.next().await?;
-        let sent = request.entries.last().map(|entry| (entry.log_id.index, bytes_of(&request)));
-        Some((request, (input, appended, in_flight, sent)))
-    })
+    /// The previous request, if it had entries.
+    previous: Option<LastRequest>,
 }
 
-/// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends
-/// the stream. `appended`: the last index of this node's log.
+impl<S: Stream<Item = AppendRequest> + Unpin> Pacer<S> {
+    /// Wait until a request is worth sending, and take it. `None`: the stream has ended.
+    async fn next(&mut self) -> Option<AppendRequest> {
+        if let Some(LastRequest { last_index, bytes }) = self.previous {
+            // Wait for new entries, which can carry the commit index of the previous ones.
+            let _ = timeout(COMMIT_DELAY, self.appended.wait_for(|appended| *appended > last_index)).await;
+            if bytes <= SMALL_BYTES {
+                let _ = timeout(GATHER_TIME, self.in_flight.wait_for(|in_flight| in_flight.requests == 0)).await;
+            }
+        }
+        self.in_flight.wait_for(|in_flight| in_flight.bytes < BYTES_MAX).await.ok()?;
+
+        let request = self.input.next().await?;
+        let last_entry = request.entries.last();
+        self.previous =
+            last_entry.map(|entry| LastRequest { last_index: entry.log_id.index, bytes: bytes_of(&request) });
+        Some(request)
+    }
+}
+
+/// Send the requests of `input` in order, wait for several responses at once, and pass them on in order, up to the
+/// first one that ends the stream.
+///
+/// `appended` is the last index of this node's log. `send` has two stages: its future `Sent` resolves when the request
+/// is queued on the connection, to the future `Answer` of the response.
 pub fn pipeline<'s, Sent, Answer>(
     input: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
     appended: watch::Receiver<u64>,
@@ -79,26 +105,38 @@ where
     Answer: Future<Output = AppendResponse> + Send + 's,
 {
     let in_flight = watch::Sender::new(InFlight::default());
-    let sent = in_flight.clone();
-    // `then` starts them one by one, so they are sent in order.
-    let started = paced(input, appended, in_flight.subscribe()).then(move |request| {
-        let bytes = bytes_of(&request);
-        sent.send_if_modified(|all| {
-            *all = InFlight { requests: all.requests + 1, bytes: all.bytes + bytes };
-            // Nobody waits for more requests.
-            false
-        });
-        send(request).map(move |started| (started, bytes))
+    let pacer = Pacer { input, appended, in_flight: in_flight.subscribe(), previous: None };
+    let requests = stream::unfold(pacer, async |mut pacer| Some((pacer.next().await?, pacer)));
+
+    // `then` queues the requests one by one, so they are sent in order.
+    let started = requests.then({
+        let in_flight = in_flight.clone();
+        move |request| {
+            let bytes = bytes_of(&request);
+            in_flight.send_if_modified(|in_flight| {
+                in_flight.requests += 1;
+                in_flight.bytes += bytes;
+                // The pacer need not be woken, because it only waits for these numbers to fall.
+                false
+            });
+            send(request).map(move |started| (started, bytes))
+        }
     });
+
+    // `buffered` waits for many responses at once, and yields them in the order of their requests.
     let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(REQUESTS_MAX);
     until_failure(answers.map_ok(move |(result, bytes)| {
-        in_flight.send_modify(|all| *all = InFlight { requests: all.requests - 1, bytes: all.bytes - bytes });
+        in_flight.send_modify(|in_flight| {
+            in_flight.requests -= 1;
+            in_flight.bytes -= bytes;
+        });
         result
     }))
 }
 
 /// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
 fn until_failure<'s>(answers: impl Stream<Item = AppendResponse> + Send + 's) -> BoxStream<'s, AppendResponse> {
+    // The state of `unfold` is the remaining stream, or `None` after a response that ends it.
     let ended = stream::unfold(Some(Box::pin(answers)), async |answers| {
         let mut answers = answers?;
         let answer = answers.next().await?;
