@@ -9,12 +9,13 @@ use crate::base::payload::{Recorded, recorded};
 use keelfs_fs::{Activity, Request};
 use std::time::Duration;
 
-/// The changes of this time count, …
+/// The changes within this time count.
 const WINDOW: Duration = Duration::from_secs(5);
-/// … or of a shorter one, if their commands have more bytes than this.
+/// The window is shortened so that its commands have at most so many bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 impl Replica {
+    /// The changes of the last seconds, summed up by the state machine.
     pub fn activity(&self) -> Activity {
         let state = self.state();
         compute(|| {
@@ -23,14 +24,19 @@ impl Replica {
         })
     }
 
-    /// The requests up to this entry, and the time in which they were made.
+    /// The requests within the window that ends now, newest first, beginning at the entry `last`. Also returns the
+    /// length of the window.
     fn latest_requests(&self, last: u64) -> (Vec<Request>, Duration) {
         let Some(newest) = self.parts.published.stamped() else { return (Vec::new(), WINDOW) };
         let idle = newest.at.elapsed();
-        let (mut requests, mut bytes, mut age) = (Vec::new(), 0, idle);
+        let with_bodies = false;
+        let mut requests = Vec::new();
+        let mut bytes = 0;
+        // How long ago the entry was stamped that was read last.
+        let mut age = idle;
         for index in (0..=last).rev() {
-            // The older entries were purged.
-            let Some(entry) = self.parts.log.entries(index, index + 1, 0, false).unwrap_or_default().pop() else {
+            let Some(entry) = self.parts.log.entries(index, index + 1, 0, with_bodies).unwrap_or_default().pop() else {
+                // The older entries were purged, so the window ends here.
                 return (requests, age);
             };
             let Ok(Recorded::Command(stamped)) = recorded(&entry.command) else { continue };

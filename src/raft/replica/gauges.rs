@@ -12,6 +12,7 @@ use keelfs_net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
+/// The measurements of a replica at one moment, for metrics.
 #[derive(Clone, Debug)]
 pub struct Gauges {
     /// When the newest snapshot was written. `None`: there is none.
@@ -34,7 +35,9 @@ impl Replica {
 
     /// The members that respond, and are neither full nor far behind. Only a leader knows them.
     pub fn ready_members(&self) -> Option<BTreeSet<NodeId>> {
-        self.leading().ok()?;
+        if self.leading().is_err() {
+            return None;
+        }
         Some(self.view(self.silence_max).ready)
     }
 

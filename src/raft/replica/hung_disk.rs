@@ -12,13 +12,15 @@ use keelfs_net::NodeId;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+/// Watch this node's disk until the replica stops.
 pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
     let mut has_warned = false;
     loop {
         tokio::time::sleep(HUNG_TIME / 4).await;
-        // If all disks have stopped together, no follower responds any more by this time.
+        // After twice the time, the followers have stopped responding if their disks hang as well. Then none is a
+        // successor.
         let hangs = parts.syncs.stalled_time() > 2 * HUNG_TIME;
-        // Most of these bytes are committed, so other disks are faster.
+        // So many bytes cannot all be in flight. Most of them are committed, so other disks are faster than this one.
         let is_behind = hangs || parts.syncs.unsynced_bytes() > 2 * PROPOSED_BYTES_MAX;
         if is_behind && !has_warned {
             tracing::warn!("this node's disk hangs, or is much slower than the others; check it, and dmesg");
@@ -34,9 +36,11 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
     }
 }
 
+/// The node that should lead in place of this one, if a transfer would help.
+///
 /// A successor answers no read before it has committed an entry, and this node can store neither that entry nor a vote.
 /// So the nodes that have space, and have overtaken this disk, must be a majority. Otherwise this node goes on leading:
-/// changes wait in both cases, but reads do not.
+/// changes wait in both cases, but under this leader reads do not.
 fn able_successor(parts: &Parts) -> Option<NodeId> {
     let durable = parts.log.state().durable.map_or(0, |id| id.index);
     let metrics = parts.metrics.now();

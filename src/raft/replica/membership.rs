@@ -1,5 +1,9 @@
 //! How a leader changes the membership. The rules are in [`crate::members::changes`].
 //!
+//! Each change has the same steps. For example, to remove node 3, the leader waits for fresh responses of the members,
+//! and builds a [`MembershipView`]. The view checks that the remaining voters would work. openraft then makes the
+//! change, but only if the membership is still the one that was checked.
+//!
 //! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also
 //! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
 
@@ -26,6 +30,8 @@ const FORMAT_TIME: Duration = Duration::from_secs(3);
 
 /// How long another change of the membership may take.
 const OTHER_CHANGE_TIME: Duration = Duration::from_secs(5);
+/// openraft's parameter `retain`: a removed voter leaves the cluster, and does not stay as a learner.
+const KEEP_AS_LEARNERS: bool = false;
 
 impl Replica {
     /// Leader only: make a change. On return it is committed.
@@ -61,6 +67,7 @@ impl Replica {
         })
     }
 
+    /// Add a learner with a new node id. `kind` is `None` if the user has not chosen one.
     async fn add(
         &self,
         view: &MembershipView,
@@ -69,17 +76,19 @@ impl Replica {
         becomes: TargetRole,
         kind: Option<NodeKind>,
     ) -> Result<MemberChanged, MemberError> {
-        let (address, name) = (self.storable(address).await?, member_name(&name)?);
+        let address = self.storable(address).await?;
+        let name = member_name(&name)?;
         view.may_add(&address, becomes)?;
         let node = match kind.unwrap_or(view.default_kind(becomes)) {
             NodeKind::Data => self.allocate(NodeCommand::Allocate).await?,
             NodeKind::Witness => self.allocate_witness(view, becomes).await?,
         };
         let member = Member { address: address.to_string(), name, becomes };
+
+        // Another change may have been made meanwhile, or be in progress. So check again, and wait for that change,
+        // because a refusal would waste the allocated id.
         let until = Instant::now() + OTHER_CHANGE_TIME;
         loop {
-            // Another change may have been made meanwhile, or be in progress. The number that was allocated should not
-            // be lost.
             let view = self.view(self.silence_max);
             let added = match view.may_add(&address, becomes) {
                 Ok(()) => self.change(&view, ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())]))).await,
@@ -87,11 +96,12 @@ impl Replica {
             };
             match added {
                 Err(MemberError::InProgress) if Instant::now() < until => tokio::time::sleep(ASK_EVERY).await,
-                added => return added.map(|_| MemberChanged::Added(node)),
+                added => return added.map(|()| MemberChanged::Added(node)),
             }
         }
     }
 
+    /// Propose a command that allocates a node id, and return the id.
     async fn allocate(&self, command: NodeCommand) -> Result<NodeId, MemberError> {
         match self.propose_own(command).await? {
             Ok(Reply::Node(node)) => Ok(node),
@@ -107,7 +117,7 @@ impl Replica {
             )));
         }
         let node = self.allocate(NodeCommand::AllocateWitness).await?;
-        // Without witnesses the horizon stands still, so the first one would begin to copy all data.
+        // Raise the horizon now. It stands still without witnesses, so the first witness would begin to copy all data.
         let replica = self.clone();
         // A task of its own holds the horizon's lock until the entry is applied, even if the caller is cancelled.
         let raised = tokio::spawn(async move { replica.raise_horizon(&replica.view(replica.silence_max)).await });
@@ -115,14 +125,16 @@ impl Replica {
         Ok(node)
     }
 
-    /// A new cluster takes a moment to find out that it has no nodes of earlier releases.
+    /// Whether the state has this format, or gets it soon. A new cluster takes a moment to find out that it has no
+    /// nodes of earlier releases.
     async fn reaches_format(&self, format: u32) -> bool {
         let mut applied = self.applied();
         let raised = applied.wait_for(|_| self.state().format() >= format);
         matches!(tokio::time::timeout(FORMAT_TIME, raised).await, Ok(Ok(_)))
     }
 
-    /// Nodes of earlier releases cannot resolve names.
+    /// An address that the membership may contain. A name is resolved now if the cluster may have nodes of earlier
+    /// releases, which cannot resolve names.
     async fn storable(&self, address: NodeAddress) -> Result<NodeAddress, MemberError> {
         if matches!(address, NodeAddress::At(_)) || self.reaches_format(NAMES_FORMAT).await {
             return Ok(address);
@@ -148,12 +160,15 @@ impl Replica {
         }
         let view = self.fresh_view().await?;
         let Some(step) = view.due() else { return Ok(false) };
-        if let MembershipStep::Promote { instead: Some(old), .. } = step
-            && old == view.own
-            && self.transfer_to_successor().await.is_some()
-        {
-            return Ok(false);
+        // A leader that is to be replaced transfers leadership, and leaves the step to its successor.
+        let replaces_leader = matches!(step, MembershipStep::Promote { instead: Some(old), .. } if old == view.own);
+        if replaces_leader {
+            let successor = self.transfer_to_successor().await;
+            if successor.is_some() {
+                return Ok(false);
+            }
         }
+
         match step {
             MembershipStep::Finish => tracing::info!("finishing a change of the membership"),
             MembershipStep::Promote { node, instead: None } => {
@@ -170,7 +185,8 @@ impl Replica {
     async fn make_step(&self, view: &MembershipView, step: MembershipStep) -> Result<(), MemberError> {
         match step {
             MembershipStep::Finish => self.change(view, finish()).await,
-            // A learner has no vote to pass on. The next step promotes the new node.
+            // The replaced node is a learner, which has no vote to pass on. Remove it; the next step promotes the new
+            // node.
             MembershipStep::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
                 self.change(view, ChangeMembers::RemoveNodes(BTreeSet::from([old]))).await
             }
@@ -180,6 +196,8 @@ impl Replica {
         }
     }
 
+    /// Remove `node` together with `others`. If the leader is among them and finds a successor, it only transfers
+    /// leadership, and the caller must repeat the request there.
     async fn remove(
         &self,
         view: &MembershipView,
@@ -204,8 +222,8 @@ impl Replica {
 
     /// Make a change that needs one entry, if the membership is still the one that was checked.
     async fn change(&self, view: &MembershipView, changes: Changes) -> Result<(), MemberError> {
-        let changed = self.raft.change_membership_if(changes, false, follows(view.entry)).await;
-        changed.map(drop).map_err(|error| why_not(error, view.entry, *self.parts.metrics.membership().log_id()))
+        let changed = self.raft.change_membership_if(changes, KEEP_AS_LEARNERS, follows(view.entry)).await;
+        changed.map(drop).map_err(|error| why_not(error, view.entry, self.membership_entry()))
     }
 
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
@@ -213,31 +231,44 @@ impl Replica {
     /// openraft would add or remove a single voter with one entry (`next_membership`). A new node would then count as a
     /// voter before the new majority has the log, and a removal that others have seen could be undone.
     async fn change_voters(&self, view: &MembershipView, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
+        // With witnesses, enough of the new voters must have the bodies up to the horizon, until the change is
+        // complete.
         let horizon = if voters.is_disjoint(&view.witnesses) { None } else { Some(self.hold_horizon(&voters).await?) };
-        // A node may have failed during a transfer of leadership, or during the wait for the horizon.
+
+        // Check again: a node may have failed during a transfer of leadership, or during the wait for the horizon.
         let must_live = |view: &MembershipView| view.must_live(&voters, "this change");
-        must_live(&self.fresh_view_when(|view| must_live(view).is_ok()).await?)?;
+        let fresh_view = self.fresh_view_when(|view| must_live(view).is_ok()).await?;
+        must_live(&fresh_view)?;
+
         let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
-        let (raft, checked) = (self.raft.clone(), view.entry);
+        let raft = self.raft.clone();
+        let checked = view.entry;
         // A task of its own makes both steps even if the caller is cancelled.
         let task = tokio::spawn(async move {
             let _horizon = horizon;
             let first = raft.append_membership(joint, Payload::Blank, follows(checked)).await?;
-            raft.change_membership_if(finish(), false, follows(Some(first.log_id))).await
+            raft.change_membership_if(finish(), KEEP_AS_LEARNERS, follows(Some(first.log_id))).await
         });
         let changed = task.await.map_err(|_| TryError::Unknown)?;
-        changed.map(drop).map_err(|error| why_not(error, checked, *self.parts.metrics.membership().log_id()))
+        changed.map(drop).map_err(|error| why_not(error, checked, self.membership_entry()))
+    }
+
+    /// The log entry of the membership that is in effect.
+    fn membership_entry(&self) -> Option<LogId> {
+        *self.parts.metrics.membership().log_id()
     }
 
     /// The leader's view. Only members that have responded since this call count as alive.
     async fn fresh_view(&self) -> Result<MembershipView, TryError> {
-        // A new leader may have a response before it knows how far the member's log reaches.
+        // A response alone is not enough: a new leader may have one before it knows how far the member's log reaches.
         self.fresh_view_when(|view| view.nodes.keys().all(|node| view.can_follow(*node))).await
     }
 
-    /// The same, without waiting for more responses than the caller needs.
+    /// Like [`Replica::fresh_view`], but returns as soon as the view `suffices`. After a timeout, it returns the view
+    /// anyway.
     async fn fresh_view_when(&self, suffices: impl Fn(&MembershipView) -> bool) -> Result<MembershipView, TryError> {
-        let (begun, patience) = (Instant::now(), self.silence_max / 2);
+        let begun = Instant::now();
+        let patience = self.silence_max / 2;
         loop {
             self.leading()?;
             let view = self.view(begun.elapsed());
@@ -248,13 +279,16 @@ impl Replica {
         }
     }
 
+    /// This node's view now. The members that have responded within this time count as alive.
     pub(super) fn view(&self, within: Duration) -> MembershipView {
         MembershipView::new(&self.parts.metrics.now(), &self.state(), &self.parts.log, &self.parts.disks, within)
     }
 
     /// The membership as this node knows it.
     pub fn roster(&self) -> Roster {
-        let (view, state, leads) = (self.view(self.silence_max), self.state(), self.leading().is_ok());
+        let view = self.view(self.silence_max);
+        let state = self.state();
+        let leads = self.leading().is_ok();
         let voters = view.voters.all();
         let entry = |(node, member): (&NodeId, &Member)| {
             let entry = RosterEntry {
@@ -274,16 +308,18 @@ impl Replica {
         }
     }
 
+    /// Propose a command of the cluster itself, which belongs to no session.
     pub(super) async fn propose_own(&self, command: NodeCommand) -> Result<Outcome, TryError> {
         self.propose(Request::sessionless(Command::Node(command)), Bytes::new()).await
     }
 }
 
-/// Of two sets of voters, only the new set remains.
+/// The change that ends a joint consensus. It adds no voter, and of the two sets of voters only the new one remains.
 fn finish() -> Changes {
     ChangeMembers::AddVoterIds(BTreeSet::new())
 }
 
+/// The condition that the current membership is the one of this entry.
 fn follows(last_membership_log_id: Option<LogId>) -> [Precondition<Types>; 1] {
     [Precondition::LastMembershipLogId { last_membership_log_id }]
 }

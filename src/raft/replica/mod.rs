@@ -1,4 +1,15 @@
 //! One node's replica, as the modules `server` and `node` use it.
+//!
+//! [`Replica`] is a handle on openraft and on all parts around it. A server uses it in three ways:
+//!
+//! * To change the tree, the leader calls [`Replica::propose`], which returns when the command is applied
+//!   ([`proposals`]).
+//! * To read without a lease, a node gets an index from the leader's [`Replica::read_index`], waits with
+//!   [`Replica::wait_applied`], and queries [`Replica::state`]. That order makes the read linearizable.
+//! * Messages of other nodes go to [`Replica::handle`] ([`server`]).
+//!
+//! This file has the reads, the status and the transfer of leadership. The other files add the methods and tasks of one
+//! subject each. Once the replica has failed, its state must not be served any more ([`Replica::check_running`]).
 
 pub mod activity;
 pub mod formats;
@@ -36,8 +47,8 @@ use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::ELECTION_TIMEOUT_MAX;
 use keelfs_fs::{ClusterTime, LogIndex, NodeStart, Piece, Sequence, SessionId, SnapshotCommand, State};
-use keelfs_log::StorageError;
-use keelfs_net::{AdmissionCheck, NodeId, Start};
+use keelfs_log::{Log, StorageError};
+use keelfs_net::{AdmissionCheck, NodeAddress, NodeId, Start};
 use keelfs_protocol::{Comparison, Member, ReplicaStatus, TryError};
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::{RaftMetrics, ReadPolicy};
@@ -49,7 +60,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// A node that founds a cluster alone is admitted long before this, unless the cluster exists.
+/// How long a node that founds a cluster alone waits for its admission. It needs much less, unless the cluster exists.
 const FOUNDING_TIME: Duration = Duration::from_secs(10);
 /// How long a transfer of leadership may take.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
@@ -66,7 +77,9 @@ impl Deref for Replica {
     }
 }
 
+/// The fields that all clones of a [`Replica`] share.
 pub struct ReplicaInner {
+    /// Identifies this start of the node.
     pub(super) start: Start,
     pub(super) raft: Raft,
     pub(super) parts: Arc<Parts>,
@@ -78,29 +91,41 @@ pub struct ReplicaInner {
     pub(super) installer: Installer,
     pub(super) append_queue: AppendQueue,
     pub(super) exports: Exports,
-    /// See [`repair_body`].
+    /// The bodies that are being repaired, or could not be repaired recently ([`repair_body`]).
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
-    pub(super) last_verdict: parking_lot::Mutex<Option<((SessionId, Sequence), SnapshotCommand)>>,
+    pub(super) last_verdict: parking_lot::Mutex<Option<SnapshotVerdict>>,
+    /// Limits the proposals in flight, with one permit for each byte.
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
     /// Held while the leader raises the horizon, or changes the voters ([`witnesses`]).
     pub(super) horizon_lock: Arc<tokio::sync::Mutex<()>>,
+    /// On a witness: the bytes of the live bodies above the horizon, when they were last counted.
     pub(super) kept_bytes: AtomicU64,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
+    /// The result of the last comparison of this replica's state with the others.
     pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
     pub(super) scrub: ScrubHandle,
     /// A member that has not responded for so long counts as dead.
     pub(super) silence_max: Duration,
-    /// A restarted voter is silent for so long.
+    /// A restarted voter does not vote for so long.
     pub(super) voter_lease: Duration,
+}
+
+/// The last command that creates a snapshot of the tree, with the verdict that this leader has filled in.
+#[derive(Clone)]
+pub(super) struct SnapshotVerdict {
+    session: SessionId,
+    sequence: Sequence,
+    command: SnapshotCommand,
 }
 
 impl Replica {
     /// Found a cluster: once, on one node with an empty log.
     ///
-    /// A node that founds a cluster alone leads it at once. If its disk was lost and the cluster has other members,
-    /// these can report it before. Then this fails, or the process is rejected.
+    /// A node that founds a cluster alone leads it at once. That would be wrong if the cluster exists, and only this
+    /// node's disk was lost. So the node first waits for its admission, which gives other members the time to connect.
+    /// If one does, this fails, or the process is rejected.
     pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
         if members.keys().all(|node| *node == self.parts.own) {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
@@ -123,7 +148,7 @@ impl Replica {
         }
     }
 
-    /// The same, after a majority has confirmed that this node leads.
+    /// Like [`Replica::read_index`], but always asks a majority to confirm that this node leads.
     ///
     /// openraft combines these calls. A read starts a round of heartbeats and waits until a majority has responded to
     /// them, or to anything that was sent after the read began (`core/raft_core.rs`, `handle_get_linearizer`). Rounds
@@ -263,26 +288,17 @@ impl Replica {
         })
     }
 
-    /// The bytes of many pieces of a file, read on another thread. `None`: this node's log lacks some.
+    /// The bytes of many pieces of a file, read on another thread. `None`: some cannot be read from this node's log.
     pub async fn read_pieces(&self, pieces: Vec<Piece>) -> Option<Bytes> {
         let log = self.parts.log.clone();
-        let add = move |mut bytes: Vec<u8>, piece| {
-            match piece {
-                Piece::Hole { length } => bytes.resize(bytes.len() + length as usize, 0),
-                Piece::Body { index: LogIndex(index), offset, length } => {
-                    let part = log.read_body(index, offset, length).ok();
-                    bytes.extend_from_slice(&part.filter(|part| part.len() == length as usize)?);
-                }
-            }
-            Some(bytes)
-        };
-        blocking(move || Ok(pieces.into_iter().try_fold(Vec::new(), add))).await.ok()?.map(Bytes::from)
+        blocking(move || Ok(concatenate(&log, pieces))).await.ok().flatten()
     }
 
     /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being
     /// repaired, or could not be repaired recently.
     pub fn repair_body(&self, index: LogIndex, damage: &StorageError) {
-        let (replica, damage) = (self.clone(), damage.to_string());
+        let replica = self.clone();
+        let damage = damage.to_string();
         tokio::spawn(async move { repair_body(&replica.parts, &replica.repairing, index, &damage).await });
     }
 
@@ -301,16 +317,18 @@ impl Replica {
         }
     }
 
-    /// Leader only: the bytes that may be promised to queued changes. If a data node fails, a witness must accept them.
+    /// Leader only: the bytes that may be promised to the queues of write-behind. They must fit on the witnesses too,
+    /// which have to keep these bodies if a data node fails.
     pub fn reservable_bytes(&self) -> u64 {
         self.writable_bytes().min(self.parts.disks.free_on_witnesses(0))
     }
 
-    /// Wait until the voters that have just restarted can vote. Otherwise a transfer of leadership may fail, and changes
-    /// would wait for an election timeout.
+    /// Wait until the voters that have just restarted can vote. Otherwise a transfer of leadership may fail, and
+    /// changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
-        let appeared = self.parts.voters().all().into_iter().filter_map(|node| self.parts.admission.appeared(node));
-        if let Some(last) = appeared.max() {
+        let voters = self.parts.voters().all();
+        let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
+        if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;
         }
     }
@@ -320,15 +338,21 @@ impl Replica {
         self.transfer_to_one_of(|_| true).await
     }
 
+    /// Transfer leadership to the best of the `chosen` voters. Returns the new leader, or `None` if the transfer has
+    /// failed.
     pub(super) async fn transfer_to_one_of(&self, chosen: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let successor =
-            |able: &dyn Fn(NodeId) -> bool| self.parts.successor(self.silence_max, |node| chosen(node) && able(node));
-        // A leader without space would transfer leadership again.
-        let successor = successor(&|node| self.parts.disks.has_space(node)).or_else(|| successor(&|_| true))?;
+        // A node with space is preferred, because a leader without space would transfer leadership again.
+        let with_space =
+            self.parts.successor(self.silence_max, |node| chosen(node) && self.parts.disks.has_space(node));
+        let successor = with_space.or_else(|| self.parts.successor(self.silence_max, &chosen))?;
         self.transfer_leader(successor).await.ok()?;
+
         let mut leader = self.leader();
-        let transferred = leader.wait_for(|leader| leader.is_some_and(|leader| leader != self.parts.own));
-        *tokio::time::timeout(TRANSFER_TIME, transferred).await.ok()?.ok()?
+        let transferred = leader.wait_for(|leader| leader.is_some_and(|node| node != self.parts.own));
+        match tokio::time::timeout(TRANSFER_TIME, transferred).await {
+            Ok(Ok(new_leader)) => *new_leader,
+            _ => None,
+        }
     }
 
     /// Ask openraft to transfer leadership, after all leases have ended.
@@ -340,8 +364,9 @@ impl Replica {
     /// For tests: campaign now, as a node does whose clock is too fast.
     #[doc(hidden)]
     pub async fn campaign(&self) {
+        let with_pre_vote = false;
         // Fails only if Raft has stopped.
-        let _ = self.raft.trigger().elect(false).await;
+        let _ = self.raft.trigger().elect(with_pre_vote).await;
     }
 
     pub fn id(&self) -> NodeId {
@@ -358,7 +383,8 @@ impl Replica {
         &self.parts.admission
     }
 
-    /// Check this process itself: it may have been removed, or a copy of it may have started elsewhere.
+    /// Check whether this process may still take part, and reject it if not: its node may have been removed, or a copy
+    /// of the node may have started elsewhere.
     pub fn examine_itself(&self) {
         if let Err(rejection) = self.admission().admit(self.id(), &self.start) {
             self.admission().expelled(rejection);
@@ -384,18 +410,34 @@ impl Replica {
         }
     }
 
-    /// The leader id of a proposal made now, if this node leads.
+    /// This node's term and id, if it leads. Otherwise the error for a request that only the leader can serve.
     pub(super) fn leading(&self) -> Result<LeaderId, TryError> {
+        enum Role {
+            Leader(LeaderId),
+            Other { leader: Option<NodeId> },
+            Stopped,
+        }
+
         self.check_running()?;
-        let leading = self.parts.metrics.read(|metrics| {
+        // The errors are built afterwards, because that reads the metrics again.
+        let role = self.parts.metrics.read(|metrics| {
             // The vote alone is not enough: after a restart, a former leader still has its committed vote.
             let leads = metrics.state.is_leader() && metrics.vote.committed;
-            let id = if leads { Ok(metrics.vote.leader_id) } else { Err(leader_of(metrics)) };
-            metrics.running_state.is_ok().then_some(id)
+            if metrics.running_state.is_err() {
+                Role::Stopped
+            } else if leads {
+                Role::Leader(metrics.vote.leader_id)
+            } else {
+                Role::Other { leader: leader_of(metrics) }
+            }
         });
-        match leading {
-            Some(leading) => leading.map_err(|leader| self.not_leader(leader)),
-            None => Err(self.stopped(&self.parts.metrics.now().running_state.err().unwrap_or(Fatal::Stopped))),
+        match role {
+            Role::Leader(id) => Ok(id),
+            Role::Other { leader } => Err(self.not_leader(leader)),
+            Role::Stopped => {
+                let fatal = self.parts.metrics.now().running_state.err().unwrap_or(Fatal::Stopped);
+                Err(self.stopped(&fatal))
+            }
         }
     }
 
@@ -419,10 +461,29 @@ impl Replica {
         }
     }
 
-    /// If the log has failed, its error names the file.
+    /// The error of a request after openraft has stopped. A reported failure is preferred to openraft's text, because
+    /// the error of a failed log names the file.
     fn stopped(&self, fatal: &Fatal<Types>) -> TryError {
         self.check_running().err().unwrap_or_else(|| TryError::Stopped { why: fatal.to_string() })
     }
+}
+
+/// Read the pieces of a file from the log, and join them. `None`: one of them cannot be read completely.
+fn concatenate(log: &Log, pieces: Vec<Piece>) -> Option<Bytes> {
+    let mut bytes = Vec::new();
+    for piece in pieces {
+        match piece {
+            Piece::Hole { length } => bytes.resize(bytes.len() + length as usize, 0),
+            Piece::Body { index, offset, length } => {
+                let part = log.read_body(index.0, offset, length).ok()?;
+                if part.len() != length as usize {
+                    return None;
+                }
+                bytes.extend_from_slice(&part);
+            }
+        }
+    }
+    Some(bytes.into())
 }
 
 /// The leader in the metrics. This node counts only if it does lead.
@@ -437,16 +498,12 @@ impl Replica {
         self.check_running()
     }
 
-    pub fn own_place(&self) -> Option<keelfs_net::NodeAddress> {
+    pub fn own_place(&self) -> Option<NodeAddress> {
         self.own_address()
     }
 
-    pub fn places(&self) -> BTreeMap<NodeId, keelfs_net::NodeAddress> {
+    pub fn places(&self) -> BTreeMap<NodeId, NodeAddress> {
         self.member_addresses()
-    }
-
-    pub fn rewrite_worn_files(&self, mode: rewriter::Rewriting) -> BoxFuture<'_, ()> {
-        self.defragment_files(mode)
     }
 
     pub fn start_noted(&self) -> NodeStart {

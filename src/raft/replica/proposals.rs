@@ -1,6 +1,17 @@
-//! How a leader turns a request into an entry: its limits, its stamp, and its outcome.
+//! How a leader turns a request into an entry.
+//!
+//! For example, a client's write arrives with its data as the body. The leader then:
+//!
+//! 1. encodes the request, and waits until the bytes in flight leave room for it;
+//! 2. checks that the disks have space ([`crate::members::disks`]), and that the request is not late
+//!    ([`crate::base::barrier`]);
+//! 3. stamps the request with the cluster time and the wall-clock time, and passes it to openraft;
+//! 4. waits until the entry is applied, and returns the state machine's outcome.
+//!
+//! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this attempt
+//! has failed, and the client may try again. A proposal is valid only in the term in which it was stamped.
 
-use super::Replica;
+use super::{Replica, SnapshotVerdict};
 use crate::base::blocking::compute;
 use crate::base::types::*;
 use crate::base::{clock, payload};
@@ -20,6 +31,8 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinHandle;
 
 /// The most bytes of proposals that a leader has in flight: queued, replicated, not applied yet.
 pub(crate) const PROPOSED_BYTES_MAX: usize = 64 << 20;
@@ -32,6 +45,23 @@ const LARGEST_WRITE_BYTES: u64 = (BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64;
 const _: () = assert!(PROPOSED_BYTES_MAX > 2 * (BODY_BYTES_MAX + COMMAND_BYTES_MAX));
 const _: () = assert!(PROPOSED_BYTES_MAX <= u32::MAX as usize);
 
+/// What has become of a request that was to be proposed.
+enum Proposed {
+    /// openraft has queued the proposal. The task returns its outcome.
+    Queued(JoinHandle<Result<Outcome, TryError>>),
+    /// The request was refused, and gets no entry.
+    Refused(Refusal),
+}
+
+impl Proposed {
+    async fn outcome(self) -> Result<Outcome, TryError> {
+        match self {
+            Proposed::Queued(task) => task.await.unwrap_or(Err(TryError::Unknown)),
+            Proposed::Refused(refusal) => Ok(Err(refusal)),
+        }
+    }
+}
+
 impl Replica {
     /// Leader only: stamp a request and propose it. Returns after this replica has applied it. If the future is
     /// dropped, the outcome is unknown.
@@ -42,8 +72,9 @@ impl Replica {
         self.propose_unless_late(request, body, None)
     }
 
-    /// The same for a request whose client had `heard` of this time ([`crate::base::barrier`]). After a late try, it
-    /// may come without its body. If that is [not kept](crate::base::late_bodies), the refusal is [`BODY_DROPPED`].
+    /// Like [`Replica::propose`], but fails as late if the cluster time that the client had `heard` of is too old
+    /// ([`crate::base::barrier`]). The next attempt may then come without its body. If the leader has
+    /// [not kept](crate::base::late_bodies) the body, the refusal is [`BODY_DROPPED`].
     #[inline(never)]
     pub fn propose_unless_late(
         &self,
@@ -51,10 +82,14 @@ impl Replica {
         body: Bytes,
         heard: Option<ClusterTime>,
     ) -> BoxFuture<'_, Result<Outcome, TryError>> {
-        Box::pin(async move { outcome(self.begin_proposal(request, body, heard).await?).await })
+        Box::pin(async move {
+            let proposed = self.begin_proposal(request, body, heard).await?;
+            proposed.outcome().await
+        })
     }
 
-    /// The same for several requests, which get entries in their order. Returns the first refusal, if any.
+    /// Like [`Replica::propose`] for several requests, which get entries in their order. Returns the first refusal, if
+    /// any.
     #[inline(never)]
     pub fn propose_all(&self, requests: Vec<(Request, Bytes)>) -> BoxFuture<'_, Result<Option<Refusal>, TryError>> {
         Box::pin(async move {
@@ -63,7 +98,7 @@ impl Replica {
                 proposals.push(self.begin_proposal(request, body, None).await?);
             }
             for proposal in proposals {
-                if let Err(refusal) = outcome(proposal).await? {
+                if let Err(refusal) = proposal.outcome().await? {
                     return Ok(Some(refusal));
                 }
             }
@@ -71,7 +106,8 @@ impl Replica {
         })
     }
 
-    /// Returns when openraft has queued the proposal, for this term only.
+    /// Check and stamp a request. Returns when openraft has queued the proposal, without waiting for its outcome. If
+    /// `heard` is `None`, the request is never late.
     async fn begin_proposal(
         &self,
         request: Request,
@@ -82,10 +118,12 @@ impl Replica {
         if let Some(heard) = heard {
             self.tick_if_late(leader, heard).await?;
         }
-        if heard.is_some() && body.is_empty() && request.command.body_length() > 0 {
-            let Some(kept) = self.late_bodies.take(&request) else { return Ok(Err(BODY_DROPPED)) };
+        let repeats_late_attempt = heard.is_some() && body.is_empty() && request.command.body_length() > 0;
+        if repeats_late_attempt {
+            let Some(kept) = self.late_bodies.take(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
         }
+        // A new cluster gets the newest format before its first session.
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
             // After a failure, the proposal below fails as well, or the membership task tries again.
             let _ = self.raise_format_boxed().await;
@@ -93,68 +131,104 @@ impl Replica {
         #[cfg(feature = "bugs")]
         let request = decide_early(&self.state(), request);
         let request = self.with_verdict(request);
+
         let encoded = match payload::encode_request(&request) {
             Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
-            _ => return Ok(Err(Refusal::Invalid)),
+            _ => return Ok(Proposed::Refused(Refusal::Invalid)),
         };
         let bytes = (encoded.len() + STAMP_BYTES_MAX + body.len()).max(PROPOSAL_BYTES_MIN);
         let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
         let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
-        // Checked again after the wait: the stamp belongs to this term.
+
+        // The leadership is checked again after the wait, because the stamp belongs to this term.
         let leader = self.leading()?;
         if request.command.format() > self.parts.published.state().format() {
-            return Ok(Err(Refusal::Unsupported));
+            return Ok(Proposed::Refused(Refusal::Unsupported));
         }
-        if request.command.grows() {
-            match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
+        if let Some(refusal) = self.check_space(&request.command)? {
+            return Ok(Proposed::Refused(refusal));
+        }
+        self.begin_time(leader).await?;
+        if let Some(heard) = heard {
+            let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), heard);
+            if !is_in_time {
+                self.late_bodies.keep(&request, body);
+                return Err(TryError::Late);
+            }
+        }
+
+        let Ok(proposal) = self.stamp(leader, request, &encoded, body) else {
+            return Ok(Proposed::Refused(Refusal::Invalid));
+        };
+        self.queue(leader, proposal, permit).await
+    }
+
+    /// Check that the disks have space for a command. Returns the refusal if they have none, and an error if the client
+    /// should look for another leader.
+    fn check_space(&self, command: &Command) -> Result<Option<Refusal>, TryError> {
+        let disks = &self.parts.disks;
+        if command.grows() {
+            match disks.decide(&self.parts.voters(), self.in_flight()) {
                 Decision::Propose => {}
-                // The housekeeping transfers leadership, and the client looks for the next leader.
-                Decision::Transfer if self.parts.disks.begin_transfer() => {
-                    return Err(TryError::NotLeader { leader: None });
+                Decision::Refuse => return Ok(Some(Refusal::NoSpace)),
+                Decision::Transfer => {
+                    // The housekeeping transfers leadership, and the client looks for the next leader.
+                    let may_still_succeed = disks.begin_transfer();
+                    if may_still_succeed {
+                        return Err(TryError::NotLeader { leader: None });
+                    }
+                    return Ok(Some(Refusal::NoSpace));
                 }
-                Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
             }
         }
         // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
         // unlock, are served as soon as there is space, or by another leader.
-        if self.parts.disks.is_exhausted(self.in_flight()) {
-            let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
-            if self.parts.voters().all().iter().any(is_other) {
-                self.parts.disks.begin_transfer();
+        if disks.is_exhausted(self.in_flight()) {
+            let is_other_with_space = |node: &NodeId| *node != self.parts.own && disks.has_space(*node);
+            if self.parts.voters().all().iter().any(is_other_with_space) {
+                disks.begin_transfer();
             }
             return Err(TryError::NotLeader { leader: None });
         }
-        self.begin_time(leader).await?;
-        if heard.is_some_and(|heard| !self.barrier.admits(leader.term, self.state().cluster_time(), heard)) {
-            self.late_bodies.keep(&request, body);
-            return Err(TryError::Late);
-        }
-        let proposal = self.stamp(leader, request, &encoded, body);
-        let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
+        Ok(None)
+    }
+
+    /// Pass a proposal to openraft, which appends it only while `leader` leads. `permit` counts its bytes as in flight.
+    async fn queue(
+        &self,
+        leader: LeaderId,
+        proposal: Proposal,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Proposed, TryError> {
         let (responder, done) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
         let queued = self.raft.write(proposal).with_leader(leader).responder(responder).await;
         queued.map_err(|fatal| TryError::Stopped { why: fatal.to_string() })?;
+
         let replica = self.clone();
         // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
         // is cancelled.
-        Ok(Ok(tokio::spawn(async move {
+        Ok(Proposed::Queued(tokio::spawn(async move {
             let _permit = permit;
-            match done.await.map(|written| written.map(|response| response.data)) {
-                Ok(Ok(Applied::Outcome(outcome))) => Ok(outcome),
-                // It was not appended.
-                Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(replica.not_leader(forward.leader_id)),
-                Ok(Ok(Applied::Nothing) | Err(_)) | Err(_) => Err(TryError::Unknown),
+            let Ok(written) = done.await else { return Err(TryError::Unknown) };
+            match written.map(|response| response.data) {
+                Ok(Applied::Outcome(outcome)) => Ok(outcome),
+                // The proposal was not appended.
+                Err(ClientWriteError::ForwardToLeader(forward)) => Err(replica.not_leader(forward.leader_id)),
+                Ok(Applied::Nothing) | Err(_) => Err(TryError::Unknown),
             }
         })))
     }
 
-    /// The barrier judges by the time of the state, and clients hear only that time. At rest, that time stands still.
+    /// In an idle cluster, propose a tick before a request whose time `heard` is too old.
+    ///
+    /// The barrier compares `heard` with the time of the state, which is the only time that clients hear. In an idle
+    /// cluster that time stands still, so an old request would look recent. The tick brings the time up to date.
     async fn tick_if_late(&self, leader: LeaderId, heard: ClusterTime) -> Result<(), TryError> {
         self.begin_time(leader).await?;
         let applied = self.state().cluster_time();
         let now = self.clock.peek(leader.term, applied, Instant::now());
-        let is_at_rest = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
-        if is_at_rest && heard.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0 {
+        let is_idle = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
+        if is_idle && heard.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0 {
             let ticked = self.propose(Request::sessionless(Command::Tick), Bytes::new()).await;
             // Whatever has become of the tick, the caller's command was not proposed.
             if ticked.is_err() {
@@ -164,16 +238,19 @@ impl Replica {
         Ok(())
     }
 
+    /// If the request takes a snapshot of the tree, fill in the leader's verdict on whether memory and disks have room.
     fn with_verdict(&self, mut request: Request) -> Request {
+        let Request { session, sequence, .. } = request;
         let Command::Snapshot(command) = &mut request.command else { return request };
-        // When it comes again after a recall, the holders pause only for a moment.
-        let known = self.last_verdict.lock().clone().filter(|(id, _)| *id == (request.session, request.sequence));
-        match known {
-            Some((_, judged)) => *command = judged,
-            None => compute(|| self.state().judge(command, self.are_disks_full())),
+        // A request that a delegation has blocked comes again after the recall. Its verdict is then reused, so that the
+        // holders of delegations pause only for a moment.
+        let last = self.last_verdict.lock().clone();
+        match last {
+            Some(last) if last.session == session && last.sequence == sequence => *command = last.command,
+            _ => compute(|| self.state().judge(command, self.are_disks_full())),
         }
         if matches!(command, SnapshotCommand::Create { .. }) {
-            *self.last_verdict.lock() = Some(((request.session, request.sequence), command.clone()));
+            *self.last_verdict.lock() = Some(SnapshotVerdict { session, sequence, command: command.clone() });
         }
         request
     }
@@ -184,7 +261,8 @@ impl Replica {
             && self.hears_leader(SILENT_AFTER)
     }
 
-    /// The same, if more space on the witnesses would not help. Only then does it help to delete old data.
+    /// Like [`Replica::are_disks_full`], but only if more space on the witnesses would not help. Only then does it help
+    /// to delete old data.
     pub fn are_data_nodes_full(&self) -> bool {
         self.parts.disks.decide_for_data_nodes(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
             && self.hears_leader(SILENT_AFTER)
@@ -192,7 +270,8 @@ impl Replica {
 
     /// Add the times to a request. `encoded` is the encoded request.
     fn stamp(&self, leader: LeaderId, request: Request, encoded: &[u8], body: Bytes) -> Result<Proposal, CodecError> {
-        let (wall, applied) = (clock::wall(), self.state().cluster_time());
+        let wall = clock::wall();
+        let applied = self.state().cluster_time();
         let cluster = if bugs::is_enabled(Bug::WallClockExpiry) {
             clock::from_wall(wall)
         } else {
@@ -221,14 +300,4 @@ fn decide_early(state: &keelfs_fs::State, mut request: Request) -> Request {
         *expected = Expected::Anything;
     }
     request
-}
-
-/// `Err`: it was refused before the log.
-type Proposed = Result<tokio::task::JoinHandle<Result<Outcome, TryError>>, Refusal>;
-
-async fn outcome(proposed: Proposed) -> Result<Outcome, TryError> {
-    match proposed {
-        Ok(written) => written.await.unwrap_or(Err(TryError::Unknown)),
-        Err(refusal) => Ok(Err(refusal)),
-    }
 }

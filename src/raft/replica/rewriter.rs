@@ -1,5 +1,15 @@
-//! The leader rewrites worn ranges of files. [`keelfs_fs::wear`] chooses them; this file reads and proposes them, and
-//! decides how much time and space that may take.
+//! Defragmentation: the leader copies fragmented ranges of files into new bodies.
+//!
+//! For example, a program appends 100 bytes at a time, so each mebibyte of its file has ten thousand extents. The
+//! leader reads such a range, and proposes it as the body of one `Rewrite` entry, which replaces the extents with one.
+//! [`keelfs_fs::wear`] chooses the ranges. This file reads and proposes them, and decides how much time and space that
+//! may take. There are two kinds of rewrites:
+//!
+//! * Usually, a *survey* of the files finds fragmented *windows*, parts of about one mebibyte, and these are rewritten.
+//! * While a disk is nearly full, the leader also *evacuates* bodies: it copies the little that files still use of a
+//!   body, so that the whole body can be freed.
+//!
+//! Clients must keep most of the bandwidth. So only one rewrite is in flight, and a pause usually follows it.
 
 use super::Replica;
 use crate::base::blocking::{compute, io_error};
@@ -17,31 +27,34 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How often the leader looks for wear.
+/// How often the leader looks for fragmentation.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval with [`Rewriting::Always`].
 const EAGER_INTERVAL: Duration = Duration::from_millis(100);
-/// A file rests if it has not been written for so long.
-const REST_TIME: Duration = Duration::from_secs(30);
-/// Looking for wear takes at most one part in so many of the time.
+/// A file is idle if it has not been written for so long.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+/// The survey takes at most one part in so many of the time.
 const SURVEY_PARTS: u32 = 30;
-/// The pause after a rewrite is as long as the rewrite, and so many times as long while clients write, …
+/// The pause after a rewrite is as long as the rewrite. While clients write, it is so many times as long, unless the
+/// rewrite is urgent.
 const BUSY_PAUSE_FACTOR: u32 = 4;
-/// … unless the rewrite frees so much that it is urgent. Only those run while a member catches up.
+/// A rewrite is urgent if it frees so many bytes for each hundred that it writes. Only urgent rewrites run while a
+/// member catches up.
 const URGENT_GAIN_PERCENT: i64 = 150;
-/// Rewrites of busy files must keep up with their writers. They need no pause for as many bytes as clients have written,
-/// of which so many can be saved up.
+/// Rewrites of busy files must keep up with their writers. So each byte that clients write is a credit for one byte
+/// that is rewritten without a pause. At most so much credit is saved up.
 const CREDIT_BYTES_MAX: u64 = 256 << 20;
-/// A disk is nearly full with less than this free, or less than one part in so many of what it stores.
+/// A disk is nearly full with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
 const ROOM_BYTES: u64 = 1 << 30;
 const ROOM_PARTS: u64 = 4;
-/// With less than this free, only urgent rewrites run. The log frees small bodies only some segments later.
-const JOINS_BYTES_MIN: u64 = 512 << 20;
-/// With less than this free, only whole bodies are rewritten.
+/// With less than this free, only urgent rewrites run, because the log frees small bodies only some segments later.
+const NON_URGENT_BYTES_MIN: u64 = 512 << 20;
+/// With less than this free, no windows are rewritten, and bodies are only evacuated.
 const WINDOWS_BYTES_MIN: u64 = 128 << 20;
-/// One round of those may take an eighth of the free space, within these limits. A full disk has it in its reserve, …
-const RELIEF_BYTES_MIN: u64 = 4 << 20;
-const RELIEF_BYTES_MAX: u64 = 256 << 20;
-/// … if so much of that is left. The rest is for deletions.
+/// One evacuation may write an eighth of the free space, within these limits. A full disk takes that from its reserve.
+const EVACUATION_BYTES_MIN: u64 = 4 << 20;
+const EVACUATION_BYTES_MAX: u64 = 256 << 20;
+/// An evacuation needs so much free space, including the reserve. The rest of the reserve is for deletions.
 const RESERVE_BYTES_MIN: u64 = 32 << 20;
 /// How often the memory of the snapshots is counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
@@ -52,12 +65,12 @@ pub enum Rewriting {
     #[default]
     On,
     Off,
-    /// For tests: everything, soon after it was written.
+    /// For tests: rewrite everything, soon after it was written.
     Always,
 }
 
 impl Replica {
-    /// Runs until it is dropped.
+    /// Defragment files whenever this node leads. Runs until it is dropped.
     #[inline(never)]
     pub fn defragment_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -66,13 +79,16 @@ impl Replica {
             let warnings = Repeated::default();
             loop {
                 until_next(if is_eager { EAGER_INTERVAL } else { INTERVAL }).await;
-                if mode == Rewriting::Off || self.leading().is_err() || self.state().format() < REWRITES_FORMAT {
+                let is_active =
+                    mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= REWRITES_FORMAT;
+                if !is_active {
                     rewriter = None;
                     continue;
                 }
                 let rewriter = rewriter.get_or_insert_with(|| Rewriter::new(self, is_eager));
-                // A rewrite that ends with the leadership has not failed.
-                if let Err(error) = rewriter.round().await
+                let result = rewriter.round().await;
+                // An error does not count as a failure if this node has lost its leadership meanwhile.
+                if let Err(error) = result
                     && self.leading().is_ok()
                 {
                     self.failed_rewrites.fetch_add(1, Relaxed);
@@ -82,7 +98,7 @@ impl Replica {
         })
     }
 
-    /// What this node has rewritten since it started.
+    /// How many bytes this node has rewritten since it started.
     pub fn rewritten_bytes(&self) -> u64 {
         self.rewritten_bytes.load(Relaxed)
     }
@@ -93,34 +109,56 @@ impl Replica {
     }
 }
 
-/// What a leader remembers. The next one begins anew.
+// Released names.
+#[doc(hidden)]
+impl Replica {
+    pub fn rewrite_worn_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
+        self.defragment_files(mode)
+    }
+}
+
+/// What a leader remembers between its rewrites. The next leader begins anew.
 struct Rewriter<'a> {
     replica: &'a Replica,
+    /// The mode is [`Rewriting::Always`].
     is_eager: bool,
     survey: Survey,
-    /// The applied entry and the one for [`Judge::rested`] at the last survey.
-    surveyed: (LogIndex, LogIndex),
+    /// What the last survey has seen.
+    surveyed: SurveyedAt,
     next_survey: Instant,
-    /// The applied entry at earlier times. Only the first may be older than [`REST_TIME`].
+    /// The applied entry at earlier times, oldest first. Only the first may be older than [`IDLE_TIME`].
     marks: VecDeque<(Instant, LogIndex)>,
+    /// No disk was nearly full at the last survey.
     has_space: bool,
+    /// How much more memory rewrites may cause the snapshots of the tree to take, and when that is counted again.
     spare_memory: u64,
     next_count: Instant,
-    /// The purge point at which no whole body was worth a rewrite.
-    relieved_at: Option<LogIndex>,
-    /// The bodies that the last relief should free.
-    victims: BTreeSet<LogIndex>,
-    /// No node has an intact copy of these.
+    /// The last purged entry when no body was worth an evacuation. There is no new search until that changes.
+    nothing_to_evacuate_at: Option<LogIndex>,
+    /// The bodies that the last evacuation should free.
+    evacuated: BTreeSet<LogIndex>,
+    /// The bodies of which no node has an intact copy.
     unreadable: BTreeSet<LogIndex>,
     /// The applied entry after the last rewrite.
     last_rewrite: LogIndex,
+    /// See [`CREDIT_BYTES_MAX`].
     credit_bytes: u64,
+}
+
+/// The two indexes on which a survey depends, besides the free space.
+#[derive(Default, PartialEq, Eq)]
+struct SurveyedAt {
+    applied: LogIndex,
+    /// See [`Rewriter::idle_after`].
+    idle_after: LogIndex,
 }
 
 /// What decides the pause after a rewrite.
 #[derive(Clone, Copy)]
 struct Pace {
+    /// See [`URGENT_GAIN_PERCENT`].
     is_urgent: bool,
+    /// The file is being written.
     is_busy: bool,
 }
 
@@ -131,71 +169,95 @@ impl Rewriter<'_> {
             replica,
             is_eager,
             survey: Survey::default(),
-            surveyed: Default::default(),
+            surveyed: SurveyedAt::default(),
             next_survey: now,
             marks: VecDeque::from([(now, LogIndex(0))]),
             has_space: false,
             spare_memory: 0,
             next_count: now,
-            relieved_at: None,
-            victims: BTreeSet::new(),
+            nothing_to_evacuate_at: None,
+            evacuated: BTreeSet::new(),
             unreadable: BTreeSet::new(),
             last_rewrite: replica.state().applied(),
             credit_bytes: 0,
         }
     }
 
+    /// Survey and rewrite in turns, until the due rewrites are done.
     async fn round(&mut self) -> io::Result<()> {
         loop {
             self.mark_time();
             if self.replica.is_witness() || self.would_fill_witness() {
                 return Ok(());
             }
-            for rewrite in self.look() {
+            let evacuation = self.update_survey();
+            for rewrite in evacuation {
                 self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
+
             let end = self.next_survey.max(Instant::now() + INTERVAL);
             self.rewrite_windows(end).await?;
-            if Instant::now() < end {
+            let has_finished_early = Instant::now() < end;
+            if has_finished_early {
                 return Ok(());
             }
         }
     }
 
-    /// While the horizon stands still, a witness would keep all old data that is rewritten. Rewrites then run only
-    /// if this node needs the space.
+    /// Whether rewrites must wait for the sake of a witness.
+    ///
+    /// The horizon stands still unless the data nodes that keep up are a majority. A witness would then have to keep
+    /// all old data that is rewritten. In that case rewrites run only if this node needs the space.
     fn would_fill_witness(&self) -> bool {
-        let (parts, witnesses) = (&self.replica.parts, self.replica.witnesses());
+        let parts = &self.replica.parts;
+        let witnesses = self.replica.witnesses();
         let catching_up = self.replica.catching_up();
+        if witnesses.is_empty() {
+            return false;
+        }
         let keeps_up =
             |node| !witnesses.contains(&node) && parts.disks.has_space(node) && !catching_up.contains_key(&node);
-        !witnesses.is_empty() && !parts.voters().have_majority(keeps_up) && !parts.disks.is_nearly_full()
+        let horizon_rises = parts.voters().have_majority(keeps_up);
+        !horizon_rises && !parts.disks.is_nearly_full()
     }
 
+    /// Remember which entry is applied now, and forget the marks that [`Rewriter::idle_after`] no longer needs.
     fn mark_time(&mut self) {
         self.marks.push_back((Instant::now(), self.replica.state().applied()));
-        while self.marks.get(1).is_some_and(|(time, _)| time.elapsed() >= REST_TIME) {
+        while self.marks.get(1).is_some_and(|(time, _)| time.elapsed() >= IDLE_TIME) {
             self.marks.pop_front();
         }
     }
 
-    /// Update the survey, if something may have changed. Returns the relief for disks that are nearly full.
-    fn look(&mut self) -> Vec<Rewrite> {
-        let (began, now) = (Instant::now(), (self.replica.state().applied(), self.marks[0].1));
-        if began < self.next_survey || (now == self.surveyed && self.has_space) {
-            return Vec::new();
-        }
-        let relief = compute(|| {
-            self.measure_room();
-            if self.judged(|judge, survey| survey.update(judge)) {
-                self.relieved_at = None;
-            }
-            self.relief()
-        });
-        (self.surveyed, self.next_survey) = (now, began + SURVEY_PARTS * began.elapsed());
-        relief
+    /// The entry that was applied [`IDLE_TIME`] ago. A file is idle if it was not written after this entry.
+    fn idle_after(&self) -> LogIndex {
+        let (_, applied) = self.marks[0];
+        applied
     }
 
+    /// Update the survey, if that is due and something may have changed. Returns the rewrites of an evacuation, if a
+    /// disk is nearly full.
+    fn update_survey(&mut self) -> Vec<Rewrite> {
+        let began = Instant::now();
+        let current = SurveyedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
+        let is_unchanged = current == self.surveyed && self.has_space;
+        if began < self.next_survey || is_unchanged {
+            return Vec::new();
+        }
+        let evacuation = compute(|| {
+            self.measure_room();
+            let has_visited_all_extents = self.with_rules(|rules, survey| survey.update(rules));
+            if has_visited_all_extents {
+                self.nothing_to_evacuate_at = None;
+            }
+            self.plan_evacuation()
+        });
+        self.surveyed = current;
+        self.next_survey = began + SURVEY_PARTS * began.elapsed();
+        evacuation
+    }
+
+    /// Update `has_space`, and from time to time `spare_memory`.
     fn measure_room(&mut self) {
         let parts = &self.replica.parts;
         let needed = if self.is_eager { 0 } else { ROOM_BYTES.max(parts.log.bytes_on_disk() / ROOM_PARTS) };
@@ -206,82 +268,99 @@ impl Rewriter<'_> {
         }
     }
 
-    fn judged<T>(&mut self, ask: impl FnOnce(&Judge, &mut Survey) -> T) -> T {
-        let (state, log) = (&self.replica.state(), &self.replica.parts.log);
+    /// Call `ask` with the survey, and with the rules that decide what is worth a rewrite in the current state.
+    fn with_rules<T>(&mut self, ask: impl FnOnce(&Judge, &mut Survey) -> T) -> T {
+        let state = &self.replica.state();
+        let log = &self.replica.parts.log;
+        let idle_after = self.idle_after();
         let body_length = &|index: LogIndex| log.body_length(index.0).filter(|_| !self.unreadable.contains(&index));
         let room = match (self.has_space, self.spare_memory) {
             (false, _) => Room::NoSpace,
             (true, 0) => Room::NoMemory,
             (true, _) => Room::Plenty,
         };
-        ask(&Judge { state, body_length, room, rested: self.marks[0].1, is_eager: self.is_eager }, &mut self.survey)
+        let rules = Judge { state, body_length, room, rested: idle_after, is_eager: self.is_eager };
+        ask(&rules, &mut self.survey)
     }
 
-    /// A round begins only when the last one has returned its space. A backup may delay that.
-    fn relief(&mut self) -> Vec<Rewrite> {
-        let (state, log) = (self.replica.state(), &self.replica.parts.log);
-        self.victims.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
+    /// The rewrites of the next evacuation, if one is due.
+    fn plan_evacuation(&mut self) -> Vec<Rewrite> {
+        let state = self.replica.state();
+        let log = &self.replica.parts.log;
+        // An evacuation begins only when the bodies of the last one have been freed. A backup may delay that.
+        self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
-        let is_due = !self.has_space && self.victims.is_empty() && self.relieved_at != Some(purged);
+        let is_due = !self.has_space && self.evacuated.is_empty() && self.nothing_to_evacuate_at != Some(purged);
         if !is_due || log.free_space().with_reserve < RESERVE_BYTES_MIN {
             return Vec::new();
         }
-        let budget = (self.replica.parts.disks.least_free() / 8).clamp(RELIEF_BYTES_MIN, RELIEF_BYTES_MAX);
-        let rewrites = self.judged(|judge, _| judge.relief(purged, budget));
-        self.victims = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
-        self.relieved_at = rewrites.is_empty().then_some(purged);
+
+        let budget = (self.replica.parts.disks.least_free() / 8).clamp(EVACUATION_BYTES_MIN, EVACUATION_BYTES_MAX);
+        let rewrites = self.with_rules(|rules, _| rules.relief(purged, budget));
+        self.evacuated = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
+        self.nothing_to_evacuate_at = rewrites.is_empty().then_some(purged);
         rewrites
     }
 
+    /// Rewrite the fragmented windows that the survey has found, until the time `end`.
     async fn rewrite_windows(&mut self, end: Instant) -> io::Result<()> {
-        let is_at_ease =
-            self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= JOINS_BYTES_MIN;
-        let gain_min = if is_at_ease { 0 } else { URGENT_GAIN_PERCENT };
+        let allows_non_urgent =
+            self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
+        let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
         for window in self.survey.due(gain_min) {
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
                 break;
             }
-            let Some(worn) = compute(|| self.judged(|judge, survey| survey.examine(judge, window))) else { continue };
-            let pace = Pace { is_urgent: worn.gain_percent >= URGENT_GAIN_PERCENT, is_busy: worn.is_busy };
-            for rewrite in worn.rewrites {
+            // The window may have changed since the survey.
+            let examined = compute(|| self.with_rules(|rules, survey| survey.examine(rules, window)));
+            let Some(fragmented) = examined else { continue };
+            let pace = Pace { is_urgent: fragmented.gain_percent >= URGENT_GAIN_PERCENT, is_busy: fragmented.is_busy };
+            for rewrite in fragmented.rewrites {
                 self.rewrite(rewrite, pace).await?;
             }
         }
         Ok(())
     }
 
-    /// One at a time, with a pause after it.
+    /// Read the data of one rewrite, propose it, and pause.
     async fn rewrite(&mut self, rewrite: Rewrite, pace: Pace) -> io::Result<()> {
-        let (replica, began) = (self.replica, Instant::now());
+        let replica = self.replica;
+        let began = Instant::now();
         let Some(body) = self.read_or_repair(&rewrite).await else { return Ok(()) };
-        let (bytes, charge) = (body.len() as u64, replica.state().charge_of(&rewrite));
-        let outcome = replica.propose(Request::sessionless(Command::Rewrite(rewrite)), body).await;
-        outcome.map_err(io_error)?.map_err(io_error)?;
+        let bytes = body.len() as u64;
+        let snapshot_memory = replica.state().charge_of(&rewrite);
+        let outcome = replica.propose(Request::sessionless(Command::Rewrite(rewrite)), body).await.map_err(io_error)?;
+        outcome.map_err(io_error)?;
         replica.rewritten_bytes.fetch_add(bytes, Relaxed);
-        self.spare_memory = self.spare_memory.saturating_sub(charge);
+        self.spare_memory = self.spare_memory.saturating_sub(snapshot_memory);
+
         let factor = self.pause_factor(bytes, pace);
         if factor > 0 {
-            sleep(factor * began.elapsed().min(REST_TIME)).await;
+            sleep(factor * began.elapsed().min(IDLE_TIME)).await;
         }
         Ok(())
     }
 
-    /// After a rewrite of so many bytes.
+    /// Account for a rewrite of so many bytes. Returns the length of the pause after it, as a multiple of its own
+    /// duration.
     fn pause_factor(&mut self, bytes: u64, Pace { is_urgent, is_busy }: Pace) -> u32 {
-        let (log, now) = (&self.replica.parts.log, self.replica.state().applied());
-        let before = std::mem::replace(&mut self.last_rewrite, now);
-        let of_clients = log.bytes_since(before.0).saturating_sub(log.bytes_since(now.0) + bytes);
-        self.credit_bytes = CREDIT_BYTES_MAX.min(self.credit_bytes + of_clients);
+        let log = &self.replica.parts.log;
+        let applied = self.replica.state().applied();
+        let previous = std::mem::replace(&mut self.last_rewrite, applied);
+        // What the log has gained between the two rewrites, apart from this rewrite, was written by clients.
+        let bytes_of_clients = log.bytes_since(previous.0).saturating_sub(log.bytes_since(applied.0) + bytes);
+        self.credit_bytes = CREDIT_BYTES_MAX.min(self.credit_bytes + bytes_of_clients);
         if is_busy && self.credit_bytes >= bytes {
             self.credit_bytes -= bytes;
             return 0;
         }
-        let do_clients_write = now.0 > before.0 + 1;
+        let do_clients_write = applied.0 > previous.0 + 1;
         if do_clients_write && !is_urgent { BUSY_PAUSE_FACTOR } else { 1 }
     }
 
-    /// `None`: a body is damaged, or no longer used. The window stays due.
+    /// Read the data of a rewrite. `None`: a body is damaged, or no longer used. A repair was then tried, and the
+    /// window stays due.
     async fn read_or_repair(&mut self, rewrite: &Rewrite) -> Option<Bytes> {
         let replica = self.replica;
         let log = &replica.parts.log;
@@ -297,9 +376,12 @@ impl Rewriter<'_> {
     }
 }
 
-/// The log verifies the checksums.
+/// Read and join the data of these extents. The log verifies the checksums. The error names the extent that has failed.
 fn read(log: &Log, extents: &[CopiedExtent]) -> Result<Bytes, (CopiedExtent, StorageError)> {
-    let read = |it: &CopiedExtent| log.read_body(it.index.0, it.offset, it.length).map_err(|error| (*it, error));
-    let parts: Vec<Bytes> = extents.iter().map(read).collect::<Result<_, _>>()?;
+    let mut parts = Vec::new();
+    for extent in extents {
+        let part = log.read_body(extent.index.0, extent.offset, extent.length).map_err(|error| (*extent, error))?;
+        parts.push(part);
+    }
     Ok(parts.concat().into())
 }

@@ -1,4 +1,10 @@
-//! The responses to Raft's requests.
+//! How a node responds to the [messages] of other nodes.
+//!
+//! This is the receiving end of [`crate::transport::network`]. For example, a message with entries is decoded, checked
+//! against the free disk space, and passed to openraft. The response follows when the entries are durable. Most other
+//! kinds are passed to the module that owns their subject.
+//!
+//! Entries must reach openraft in the order of their arrival. All other messages are handled in any order.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -22,19 +28,22 @@ use tokio::time::timeout;
 
 /// How long a request for a hash waits until its entry is applied. The sender is often slightly ahead.
 const HASH_WAIT: Duration = Duration::from_secs(2);
-/// The response to an announcement waits for the disk. Many of them would fill the connection of the heartbeats.
+/// How long openraft may take for an append without entries. The response to an announcement of a commit index waits
+/// for the disk, and without this limit many of them would fill the connection of the heartbeats.
 const HEARTBEAT_WAIT: Duration = Duration::from_millis(400);
 /// A follower without readers applies so many entries at once, while entries keep coming.
 const APPLY_BATCH_ENTRIES: u64 = 16;
 
-/// Why a vote is refused by a node that may be bound by a leader's promises.
+/// Why a node refuses to vote while a leader may still be trusted
+/// ([`Trust::may_vote`](crate::leases::Trust::may_vote)).
 const SILENT: &str = "this node does not vote yet: another leader may be trusted";
 
 impl Replica {
     /// Respond to a Raft message of a peer (kinds below 64). Must be called in the order of arrival on a connection.
     #[inline(never)]
     pub fn handle(&self, from: &Caller, message: Message) -> BoxFuture<'static, Message> {
-        let (replica, stop) = (self.clone(), self.parts.stop.clone());
+        let replica = self.clone();
+        let stop = self.parts.stop.clone();
         let response = match (message.kind, from.node) {
             (_, None) => ready(Err(anyhow!("only nodes of the cluster may send raft messages"))).boxed(),
             // Entries are queued now, not when the future runs.
@@ -48,8 +57,10 @@ impl Replica {
         .boxed()
     }
 
+    /// Respond to any message of `node` except an append.
     async fn respond(&self, node: NodeId, message: Message) -> anyhow::Result<Message> {
-        let (kind, raft) = (message.kind, &self.raft);
+        let kind = message.kind;
+        let raft = &self.raft;
         let Parts { log, published, admission, leases, downtime, .. } = &*self.parts;
         Ok(match kind {
             messages::INTRODUCE => {
@@ -60,26 +71,8 @@ impl Replica {
                 Message::refused(NOT_ADMITTED)
             }
             messages::VOTE | messages::PRE_VOTE if !leases.trust.may_vote() => Message::refused(SILENT),
-            messages::VOTE | messages::PRE_VOTE => {
-                let VoteRequest { vote, last, transfer } = messages::header(&message)?;
-                let (vote, last_log_id) = (vote.into(), last.map(log_id));
-                let leadership_transfer_from = leases.trust.handed_over().filter(|_| transfer);
-                let request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from };
-                let response = match kind {
-                    messages::PRE_VOTE => raft.pre_vote(request).await?,
-                    _ => raft.vote(request).await?,
-                };
-                let (vote, last) = (response.vote.into(), response.last_log_id.map(entry_id));
-                answer(kind, &VoteAnswer { vote, last, granted: response.vote_granted })
-            }
-            messages::TRANSFER => {
-                let Transfer { from, to, last } = messages::header(&message)?;
-                let from = Vote::from(from);
-                leases.trust.hand_over(from.leader_id);
-                let request = TransferLeaderRequest::new(from, to, last.map(log_id));
-                raft.handle_transfer_leader(request).await??;
-                answer(kind, &Transferred::Accepted)
-            }
+            messages::VOTE | messages::PRE_VOTE => answer(kind, &self.vote(kind, messages::header(&message)?).await?),
+            messages::TRANSFER => answer(kind, &self.accept_transfer(messages::header(&message)?).await?),
             messages::SNAPSHOT_BEGIN => {
                 let begin: messages::SnapshotBegin = messages::header(&message)?;
                 leases.trust.hear(Vote::from(begin.vote).leader_id);
@@ -88,24 +81,22 @@ impl Replica {
             messages::SNAPSHOT_ITEMS | messages::SNAPSHOT_END | messages::SNAPSHOT_PROGRESS => {
                 answer(kind, &self.installer.proceed(node, &message).await?)
             }
-            messages::FETCH_BODIES => {
-                let (indexes, log, published) = (messages::header(&message)?, log.clone(), published.clone());
-                let (response, unreadable) = blocking(move || bodies::serve(&log, &published, indexes)).await?;
-                for index in unreadable {
-                    self.examine_body(index).await;
-                }
-                response
-            }
+            messages::FETCH_BODIES => self.serve_bodies(messages::header(&message)?).await?,
             messages::DEAD_BODIES => {
-                let (indexes, state) = (messages::header(&message)?, published.state());
+                let indexes = messages::header(&message)?;
+                let state = published.state();
                 answer(kind, &blocking(move || Ok(dead_bodies::among(&state, indexes))).await?)
             }
             messages::LIVE_BYTES => {
-                let (from, log, state) = (messages::header(&message)?, log.clone(), published.state());
+                let from = messages::header(&message)?;
+                let log = log.clone();
+                let state = published.state();
                 answer(kind, &blocking(move || Ok(dead_bodies::live_bytes(&log, &state, from))).await?)
             }
             messages::FETCH_ENTRIES => {
-                let (range, log, published) = (messages::header(&message)?, log.clone(), published.clone());
+                let range = messages::header(&message)?;
+                let log = log.clone();
+                let published = published.clone();
                 blocking(move || entries::serve(&log, &published, range)).await?
             }
             messages::HASH_AT => {
@@ -126,32 +117,83 @@ impl Replica {
         })
     }
 
+    /// Let openraft answer a request of the kind `VOTE` or `PRE_VOTE`.
+    async fn vote(&self, kind: u8, request: VoteRequest) -> anyhow::Result<VoteAnswer> {
+        let request = openraft::raft::VoteRequest {
+            vote: request.vote.into(),
+            last_log_id: request.last.map(log_id),
+            // The request only says that some leader has handed over. This node knows which one has told it so.
+            leadership_transfer_from: self.parts.leases.trust.handed_over().filter(|_| request.transfer),
+        };
+        let response = match kind {
+            messages::PRE_VOTE => self.raft.pre_vote(request).await?,
+            _ => self.raft.vote(request).await?,
+        };
+        Ok(VoteAnswer {
+            vote: response.vote.into(),
+            last: response.last_log_id.map(entry_id),
+            granted: response.vote_granted,
+        })
+    }
+
+    /// Handle the leader's message that it transfers leadership, to this node or to another one.
+    async fn accept_transfer(&self, Transfer { from, to, last }: Transfer) -> anyhow::Result<Transferred> {
+        let from = Vote::from(from);
+        self.parts.leases.trust.hand_over(from.leader_id);
+        let request = TransferLeaderRequest::new(from, to, last.map(log_id));
+        self.raft.handle_transfer_leader(request).await??;
+        Ok(Transferred::Accepted)
+    }
+
+    /// Read bodies for a peer. Those that turn out to be damaged appear in this node's status.
+    async fn serve_bodies(&self, indexes: Vec<u64>) -> anyhow::Result<Message> {
+        let log = self.parts.log.clone();
+        let published = self.parts.published.clone();
+        let (response, unreadable) = blocking(move || bodies::serve(&log, &published, indexes)).await?;
+        for index in unreadable {
+            self.examine_body(index).await;
+        }
+        Ok(response)
+    }
+
+    /// Whether this follower may ignore the commit index of a request, and apply those entries with later ones.
+    ///
     /// Applying and publishing one entry costs much more than its share of a batch. So a follower whose state nobody
-    /// needs ignores most commit indexes. The request must have an uncommitted entry, because its commit brings
-    /// another index. If the majority is lost first, local reads here may lack up to one batch.
+    /// needs ignores most commit indexes. If the majority is lost meanwhile, local reads here may lack up to one batch.
     pub(crate) fn may_apply_later(&self, request: &AppendRequest) -> bool {
         let Parts { published, leases, .. } = &*self.parts;
         let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
+        // Only if the request has an uncommitted entry will another commit index follow.
+        let will_get_next_index = commit.index < last.log_id.index;
         let is_batch_due = commit.index >= published.applied().0 + APPLY_BATCH_ENTRIES;
-        commit.index < last.log_id.index && !is_batch_due && !published.is_awaited() && !leases.holds_lease()
+        if !will_get_next_index || is_batch_due {
+            return false;
+        }
+        let is_state_needed = published.is_awaited() || leases.holds_lease();
+        !is_state_needed
     }
 
-    /// Pass entries or a heartbeat to openraft. Only the order of entries matters.
+    /// Pass entries or a heartbeat to openraft. Entries get their place in the append queue before this returns.
     fn append(&self, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
-        let (raft, disks) = (self.raft.clone(), self.parts.disks.clone());
+        let raft = self.raft.clone();
+        let disks = self.parts.disks.clone();
         self.parts.peers.heard_leader();
         let mut request = match messages::append_request(message) {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),
         };
         self.parts.leases.trust.hear(request.vote.leader_id);
+
         let bytes = match request.entries.len() {
             0 => 0,
             entries => message.header.len() + message.body.len() + entries * RECORD_BYTES,
         };
-        let Some(accepted) = disks.accept(bytes as u64, !message.body.is_empty()) else {
+        let with_bodies = !message.body.is_empty();
+        let Some(accepted) = disks.accept(bytes as u64, with_bodies) else {
             return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
         };
+
+        // Heartbeats and announcements come on another connection than entries, and need no order.
         let parts = self.parts.clone();
         if purpose != Purpose::Append {
             return async move {
@@ -162,14 +204,16 @@ impl Replica {
             }
             .boxed();
         }
+
         if self.may_apply_later(&request) {
             request.leader_commit = None;
         }
         let result = self.append_queue.submit(raft, request);
         async move {
+            // The space stays reserved until the entries are durable.
             let _accepted = accepted;
             let result = result.await?;
-            let report = result.is_ok().then(|| parts.leases.carried_report()).flatten();
+            let report = if result.is_ok() { parts.leases.carried_report() } else { None };
             Ok(messages::with_report(appended(result.into(), disks.report()), report))
         }
         .boxed()

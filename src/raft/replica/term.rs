@@ -1,4 +1,8 @@
-//! The start of a leader's term: at which cluster time does it begin?
+//! The cluster time at which a leader's term begins.
+//!
+//! Usually a new leader continues from the last stamp that it has applied. But if that stamp may be old, as after a
+//! power failure of all nodes, the leader first asks the voters how much time has passed
+//! ([`crate::members::downtime`]).
 
 use super::Replica;
 use crate::base::types::LeaderId;
@@ -19,7 +23,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 const MORE_TIME: Duration = Duration::from_millis(200);
 
 impl Replica {
-    /// Before the first stamp of a term: find out at which cluster time it begins.
+    /// Set the clock for the term of `leader`, unless it is set. Must be called before each stamp.
     pub(super) async fn begin_time(&self, leader: LeaderId) -> Result<(), TryError> {
         if self.clock.has_begun(leader.term) {
             return Ok(());
@@ -28,7 +32,7 @@ impl Replica {
         if self.clock.has_begun(leader.term) {
             return Ok(());
         }
-        self.apply_own_entry(leader).await?;
+        self.wait_for_own_entry(leader).await?;
         let confirmed = match self.parts.published.stamped() {
             Some(last) if !self.parts.downtime.has_just_seen(last.term) => self.time_of_majority(last.term).await,
             _ => None,
@@ -45,7 +49,7 @@ impl Replica {
 
     /// Wait until the leader's own first entry is applied. Then all entries that earlier leaders have stamped are
     /// applied too.
-    async fn apply_own_entry(&self, leader: LeaderId) -> Result<(), TryError> {
+    async fn wait_for_own_entry(&self, leader: LeaderId) -> Result<(), TryError> {
         let mut metrics = self.raft.metrics();
         loop {
             if self.leading()? != leader {
@@ -60,19 +64,27 @@ impl Replica {
         }
     }
 
-    /// The latest time that a majority of the clocks confirms.
+    /// The latest cluster time that a majority of the clocks confirms. `term` is that of the last stamp. `None`: too
+    /// few voters know the time.
     async fn time_of_majority(&self, term: u64) -> Option<ClusterTime> {
         let Parts { own, peers, downtime, .. } = &*self.parts;
         let voters = self.parts.voters();
         let mut deadline = Instant::now() + ANSWER_TIME;
-        let asked = peers.others().into_iter().map(async |node| {
-            let (time, _): (Option<ClusterTime>, _) = peers.ask(node, TIME_PASSED, &term, ANSWER_TIME).await.ok()?;
-            Some((node.0, time?))
+        let asked = peers.others().into_iter().map(async |(node, address)| {
+            let (time, _): (Option<ClusterTime>, _) =
+                peers.ask((node, address), TIME_PASSED, &term, ANSWER_TIME).await.ok()?;
+            Some((node, time?))
         });
         let mut answers: FuturesUnordered<_> = asked.collect();
-        let mut times = BTreeMap::from_iter(downtime.time_now(term).map(|time| (*own, time)));
+
+        let mut times = BTreeMap::new();
+        if let Some(time) = downtime.time_now(term) {
+            times.insert(*own, time);
+        }
         while let Ok(Some(answer)) = tokio::time::timeout_at(deadline.into(), answers.next()).await {
-            times.extend(answer);
+            if let Some((node, time)) = answer {
+                times.insert(node, time);
+            }
             if voters.reached(|node| times.get(&node).copied()).is_some() {
                 deadline = deadline.min(Instant::now() + MORE_TIME);
             }

@@ -2,8 +2,12 @@
 //!
 //! One rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of
 //! the voters.** A data node *covers* the entries up to its newest snapshot. A witness frees the bodies up to the
-//! *horizon*, and treats later bodies as every node does. The leader checks the rule when it raises the horizon and when
-//! it changes the voters, and does only one of these at a time.
+//! *horizon*, and treats later bodies as every node does. The leader checks the rule when it raises the horizon and
+//! when it changes the voters, and does only one of these at a time.
+//!
+//! For example, the snapshots of two data nodes are at the entries 900 and 700, and the third voter is a witness. A
+//! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
+//! there.
 //!
 //! Decision: a snapshot counts, not the entries that a node has acknowledged. After a restart, a node distrusts its own
 //! bodies above its snapshot ([`crate::repair::install`]), and would ask the witness for bodies that it has freed.
@@ -58,14 +62,18 @@ impl Replica {
 
     /// On a witness: a data node that can probably answer reads.
     pub fn data_node(&self) -> Option<SocketAddr> {
-        self.is_witness().then_some(())?;
+        if !self.is_witness() {
+            return None;
+        }
         let state = self.state();
         let is_data_node = |node| !state.is_witness(node);
         let leader = self.leader().borrow().filter(|leader| is_data_node(*leader));
-        self.address(leader.or_else(|| self.parts.successor(self.silence_max, is_data_node))?)
+        let node = leader.or_else(|| self.parts.successor(self.silence_max, is_data_node))?;
+        self.address(node)
     }
 
-    /// Runs until it is dropped. The tasks are separate, because a proposal may wait for a full witness.
+    /// Run all background tasks for witnesses, until the future is dropped. The tasks are separate, because a proposal
+    /// may wait for a full witness, which must still be sent the horizon.
     #[inline(never)]
     pub fn tend_witnesses(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -83,6 +91,7 @@ impl Replica {
         }
     }
 
+    /// On the leader: raise the horizon again and again.
     async fn advance_horizon(&self) {
         loop {
             let view = self.next_round().await;
@@ -91,10 +100,12 @@ impl Replica {
         }
     }
 
+    /// Ask the data nodes for their snapshots, and raise the horizon to what a majority of the voters covers.
     pub(super) async fn raise_horizon(&self, view: &MembershipView) -> Result<(), TryError> {
         if !view.committed {
             return Ok(());
         }
+        // Every node covers index 0, so none begins a snapshot for this question.
         let snapshots = self.newer_snapshots(view, LogIndex(0)).await;
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
@@ -104,41 +115,52 @@ impl Replica {
         } else {
             view.voters.reached(covered)
         };
-        self.record(view, snapshots, horizon.unwrap_or_default()).await
+        self.propose_coverage(view, snapshots, horizon.unwrap_or_default()).await
     }
 
-    /// Have a majority of these future voters cover the horizon. The horizon stands still until the result is dropped.
+    /// Before a change of the voters, wait until a majority of the future `voters` covers the horizon. Returns a lock,
+    /// and the horizon stands still until that is dropped.
     pub(super) async fn hold_horizon(&self, voters: &BTreeSet<NodeId>) -> Result<OwnedMutexGuard<()>, MemberError> {
         let held = self.horizon_lock.clone().lock_owned().await;
         let deadline = Instant::now() + COVER_TIME;
         // An earlier leader may have raised the horizon in an entry that is not applied yet.
         let is_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
         while is_current && Instant::now() < deadline {
-            let (view, horizon) = (self.view(self.silence_max), self.state().horizon());
+            let view = self.view(self.silence_max);
+            let horizon = self.state().horizon();
             if voters.intersection(&view.covering).count() > voters.len() / 2 {
                 return Ok(held);
             }
             let snapshots = self.newer_snapshots(&view, horizon).await;
-            self.record(&view, snapshots, horizon).await?;
+            self.propose_coverage(&view, snapshots, horizon).await?;
             sleep(COVER_INTERVAL).await;
         }
         Err(MemberError::InProgress)
     }
 
-    /// The snapshots of data nodes that the state does not know yet. Nodes that do not cover `wanted` begin a snapshot.
+    /// Ask the responding data nodes for the indexes of their snapshots. Returns those that are newer than the state
+    /// knows. Nodes that do not cover `wanted` begin a snapshot.
     async fn newer_snapshots(&self, view: &MembershipView, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
-        let ask = |node| async move {
-            let snapshot = if node == view.own {
-                self.cover(wanted).await.ok()?
-            } else {
-                self.parts.peers.ask((node, self.address(node)?), COVERED, &wanted, ANSWER_TIME).await.ok()?.0
-            };
-            (snapshot > self.state().covered_by(node)?).then_some((node, snapshot))
-        };
-        join_all(view.responding.difference(&view.witnesses).copied().map(ask)).await.into_iter().flatten().collect()
+        let data_nodes = view.responding.difference(&view.witnesses).copied();
+        let asked = data_nodes.map(|node| async move {
+            let snapshot = self.snapshot_of(node, wanted).await?;
+            let known = self.state().covered_by(node)?;
+            (snapshot > known).then_some((node, snapshot))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// The index of this node's newest snapshot. Begins another one if the index is below `wanted`.
+    /// The result of [`Replica::cover`] on `node`, which may be this node. `None`: the call has failed.
+    async fn snapshot_of(&self, node: NodeId, wanted: LogIndex) -> Option<LogIndex> {
+        if node == self.id() {
+            return self.cover(wanted).await.ok();
+        }
+        let address = self.address(node)?;
+        let (snapshot, _) = self.parts.peers.ask((node, address), COVERED, &wanted, ANSWER_TIME).await.ok()?;
+        Some(snapshot)
+    }
+
+    /// Returns the index of this node's newest snapshot. Begins another snapshot if the index is below `wanted`.
     pub(super) async fn cover(&self, wanted: LogIndex) -> io::Result<LogIndex> {
         if bugs::is_enabled(Bug::HorizonAtMatchedIndex) {
             return Ok(self.holds());
@@ -153,7 +175,8 @@ impl Replica {
         Ok(covered)
     }
 
-    async fn record(
+    /// Propose an entry with these indexes of snapshots and this horizon, unless it would change nothing.
+    async fn propose_coverage(
         &self,
         view: &MembershipView,
         snapshots: BTreeMap<NodeId, LogIndex>,
@@ -166,18 +189,20 @@ impl Replica {
         self.propose_own(NodeCommand::Cover(Coverage { membership, snapshots, horizon })).await.map(drop)
     }
 
-    /// See [`crate::members::retention`].
+    /// On the leader: send the horizon to the witnesses again and again. [`crate::members::retention`] says why.
     async fn announce_horizon(&self) {
         loop {
             let view = self.next_round().await;
-            let (peers, horizon) = (&self.parts.peers, self.state().horizon());
+            let peers = &self.parts.peers;
+            let horizon = self.state().horizon();
             let mut witnesses = peers.others();
             witnesses.retain(|(node, _)| view.witnesses.contains(node));
             join_all(witnesses.into_iter().map(|node| peers.ask::<_, ()>(node, HORIZON, &horizon, ANSWER_TIME))).await;
         }
     }
 
-    /// A witness usually has the slowest machine, and cannot rewrite worn files.
+    /// On a witness that leads: transfer leadership as soon as a data node can take it. A witness usually has the
+    /// slowest machine, and cannot defragment files.
     async fn hand_over(&self) {
         loop {
             self.next_round().await;
@@ -197,20 +222,24 @@ impl Replica {
         }
     }
 
+    /// On a witness: keep the number for [`Replica::kept_bytes`] up to date.
     async fn count_kept(&self) {
+        // The first and the last index of the previous count.
         let mut counted = None;
         loop {
             until_next(INTERVAL).await;
-            let (state, log, began) = (self.state(), self.parts.log.clone(), Instant::now());
+            let state = self.state();
+            let began = Instant::now();
             let first = self.parts.retention.first_needed(&state);
-            let now = Some((first, state.applied()));
-            if !self.is_witness() || counted == now {
+            let range = (first, state.applied());
+            if !self.is_witness() || counted == Some(range) {
                 continue;
             }
+            let log = self.parts.log.clone();
             let length = move |index: LogIndex| log.body_length(index.0).map(u64::from);
             if let Ok(bytes) = blocking(move || Ok(state.live_bodies(first).filter_map(length).sum())).await {
                 self.kept_bytes.store(bytes, Relaxed);
-                counted = now;
+                counted = Some(range);
             }
             sleep(COUNT_PARTS * began.elapsed()).await;
         }
