@@ -1,5 +1,10 @@
 //! One node's replica of the file system. This is the only user of openraft.
 //!
+//! openraft decides what the Raft algorithm does. This crate gives it a log, a state machine and a network, and adds
+//! what Raft lacks: leases for reads, the admission of nodes, full disks, and the repair of damage. Other crates use a
+//! [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command and passes it to openraft. `storage`
+//! appends the entry, `transport` sends it to the followers, and `storage` applies it when it is committed.
+//!
 //! Each layer uses only itself and the layers above it.
 //!
 //! | layer | modules | contents |
@@ -12,7 +17,7 @@
 //! | 6 | `storage` | openraft's log storage and state machine, snapshots, housekeeping |
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
 //! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
-//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, rewrite worn files, tend witnesses |
+//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, defragment files, tend witnesses |
 //! | 10 | `start` `recover` `stored` | the start of a replica; a new cluster from the log of a lost one; the files of a stopped node |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request

@@ -1,4 +1,7 @@
-//! The parts of a replica that exist before Raft starts. All later ones use them.
+//! The components that all tasks of a replica share.
+//!
+//! openraft is started with our log storage, state machine and network, and these need the log, the peers and the
+//! leases. So those components are created before Raft starts, and none of them holds a handle of Raft.
 
 use super::base::errors::FirstFailure;
 use super::base::published::Published;
@@ -24,7 +27,9 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
+/// The shared components of one replica. The module of each type explains it.
 pub struct Parts {
+    /// The id of this node.
     pub own: NodeId,
     pub log: Log,
     /// The index of the entry that was last appended to the log.
@@ -40,8 +45,8 @@ pub struct Parts {
     pub downtime: Downtime,
     pub views: Views,
     pub retention: Retention,
-    /// Locked while the log contains bodies to which the published state does not refer yet. Then nothing may be
-    /// reclaimed.
+    /// Whoever reclaims disk space holds this lock. So does the install of a snapshot, while the log contains bodies to
+    /// which the published state does not refer yet, and which must not be reclaimed.
     pub space: Arc<Mutex<()>>,
     pub failure: FirstFailure,
     /// Cancelled when the replica stops.
@@ -61,7 +66,8 @@ impl Parts {
     /// The members that are witnesses.
     pub fn witnesses(&self) -> BTreeSet<NodeId> {
         let state = self.published.state();
-        self.metrics.membership().nodes().map(|(node, _)| *node).filter(|node| state.is_witness(*node)).collect()
+        let membership = self.metrics.membership();
+        membership.nodes().map(|(node, _)| *node).filter(|node| state.is_witness(*node)).collect()
     }
 
     /// Whether this node must have the body of this entry, according to the published state.
@@ -70,9 +76,10 @@ impl Parts {
         index >= self.retention.first_needed(&state) && state.refers_to(index)
     }
 
-    /// As [`progress::successor`]. A witness is the last choice.
+    /// The voter that should lead after this node ([`progress::successor`]). A witness is the last choice.
     pub fn successor(&self, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let (metrics, state) = (self.metrics.now(), self.published.state());
+        let metrics = self.metrics.now();
+        let state = self.published.state();
         let data_node = progress::successor(&metrics, within, |node| able(node) && !state.is_witness(node));
         data_node.or_else(|| progress::successor(&metrics, within, able))
     }

@@ -1,10 +1,13 @@
 //! A new cluster from the log of one node, when a majority of the old cluster is lost for good.
 //!
-//! The log gets one more entry: a membership with only this node. A majority of the old members has never accepted it.
-//! That does no harm, because the new cluster has an id of its own, so that no process of the old one can take part.
+//! `keelfs recover` runs on a stopped node, preferably the one with the newest log ([`log_end`]). It tells the user
+//! which files will lack data ([`LostData`]), and then appends one more entry: a membership with only this node
+//! ([`lead_alone`]). A majority of the old members has never accepted that entry. That does no harm, because the new
+//! cluster has an id of its own, so that no process of the old one can take part.
 //!
-//! A node that was receiving a snapshot has bodies of entries that it lacks. The new cluster must not take them for those
-//! of its own entries with the same indexes. So it then begins with a snapshot above these indexes.
+//! A node that was receiving a snapshot has *imported* bodies, of entries that it lacks. The new cluster must not take
+//! them for the bodies of its own entries with the same indexes. So in that case it begins with a snapshot above these
+//! indexes.
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
@@ -28,19 +31,21 @@ const PAGE_ENTRIES: u32 = 1000;
 /// How recent the data of a stopped node is.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnd {
-    /// The node whose last entry has the highest term, and then the highest index, has all changes that any of them
-    /// has.
+    /// The last entry of the log. Among several nodes, the one with the highest term here, and then the highest index,
+    /// has all changes that any of them has.
     pub last: EntryId,
     /// The time of the last change, by the clock of its leader. `None`: it is not in the log any more.
     pub changed: Option<Timestamp>,
 }
 
-/// `None`: the log is empty.
+/// Find out how recent this log is. `None`: the log is empty.
 pub fn log_end(log: &Log) -> io::Result<Option<LogEnd>> {
     let state = log.state();
     let Some(last) = state.last.or(state.last_purged) else { return Ok(None) };
-    let first = state.last_purged.map_or(0, |purged| purged.index + 1).max(last.index.saturating_sub(LOOK_BACK));
-    let entries = log.entries(first, last.index + 1, usize::MAX, false).map_err(io_error)?;
+    let first_in_log = state.last_purged.map_or(0, |purged| purged.index + 1);
+    let first = first_in_log.max(last.index.saturating_sub(LOOK_BACK));
+    let with_bodies = false;
+    let entries = log.entries(first, last.index + 1, usize::MAX, with_bodies).map_err(io_error)?;
     let changed = entries.iter().rev().find_map(|entry| match recorded(&entry.command) {
         Ok(Recorded::Command(stamped)) => Some(stamped.wall),
         _ => None,
@@ -56,6 +61,7 @@ pub struct LostData {
 }
 
 impl LostData {
+    /// Replay the whole log, and find the files whose bodies it lacks.
     pub fn find(log: &Log) -> io::Result<LostData> {
         let state = final_state(log)?;
         let bodies = lost::find(log, &state, LogIndex(0)..=state.applied());
@@ -63,36 +69,35 @@ impl LostData {
         Ok(LostData { paths, bodies })
     }
 
-    /// Have the node report the loss.
+    /// Record the loss beside the log, so that the node reports it from its next start on.
     pub fn record(&self, log: &Log) -> io::Result<()> {
         if self.bodies.is_empty() { Ok(()) } else { lost::save(log, &self.bodies) }
     }
 }
 
-/// The paths of the files with data in these sorted bodies. A body stays live until the user has deleted all of them.
+/// The paths of all files with data in these sorted bodies, also in snapshots of the tree. The user needs all of them,
+/// because a body stays live until the last one is deleted.
 fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
-    let is_lost = |piece: &Piece| matches!(piece, Piece::Body { index, .. } if bodies.binary_search(index).is_ok());
+    // The directories that remain to be listed, each with its path.
     let mut directories = vec![(Vec::new(), Ino::ROOT)];
     for snapshot in state.snapshots_with(Ino::ROOT, Ino::ROOT) {
         directories.push(([b"/.snapshots/", snapshot.name.as_bytes()].concat(), snapshot.directory.ino));
     }
+
     let mut paths = Vec::new();
-    while let Some((parent, ino)) = directories.pop() {
-        let page = |after| state.answer(&Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }).map_err(io_error);
+    while let Some((directory_path, directory)) = directories.pop() {
+        let page = |after| state.answer(&Query::ReadDirectory { ino: directory, after, limit: PAGE_ENTRIES });
         let mut after = 0;
-        while let Answer::Directory { entries, .. } = page(after)?
+        while let Answer::Directory { entries, .. } = page(after).map_err(io_error)?
             && let Some(last) = entries.last()
         {
             after = last.cookie;
             for entry in entries {
-                let path = [&parent[..], b"/", entry.name.as_bytes()].concat();
+                let path = [&directory_path[..], b"/", entry.name.as_bytes()].concat();
                 let ino = entry.attributes.ino;
                 if entry.attributes.kind == FileKind::Directory {
                     directories.push((path, ino));
-                } else if let Ok(Answer::Content(content)) =
-                    state.answer(&Query::Content { ino, offset: 0, length: u64::MAX })
-                    && content.pieces.iter().any(is_lost)
-                {
+                } else if has_data_in(state, ino, bodies) {
                     paths.push(path);
                 }
             }
@@ -102,39 +107,58 @@ fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
     Ok(paths)
 }
 
-/// The state after the whole log.
-fn final_state(log: &Log) -> io::Result<State> {
-    let StoredTree { state, damage, .. } = StoredTree::replay(log.clone(), Vec::new())?;
-    damage.into_iter().next().map_or(Ok(state), |damage| Err(io::Error::other(damage)))
+/// Whether a file has data in one of these sorted bodies.
+fn has_data_in(state: &State, ino: Ino, bodies: &[LogIndex]) -> bool {
+    let whole_file = Query::Content { ino, offset: 0, length: u64::MAX };
+    let Ok(Answer::Content(content)) = state.answer(&whole_file) else { return false };
+    let is_in_bodies =
+        |piece: &Piece| matches!(piece, Piece::Body { index, .. } if bodies.binary_search(index).is_ok());
+    content.pieces.iter().any(is_in_bodies)
 }
 
-/// From its next start on, this node is the only member. It must have a new cluster id already.
+/// The state after the whole log. Fails if an entry is damaged.
+fn final_state(log: &Log) -> io::Result<State> {
+    let StoredTree { state, damage, .. } = StoredTree::replay(log.clone(), Vec::new())?;
+    match damage.into_iter().next() {
+        Some(first_damage) => Err(io::Error::other(first_damage)),
+        None => Ok(state),
+    }
+}
+
+/// Change the log, which ends with `last`, so that this node is the only member from its next start on. The node must
+/// have a new cluster id already.
 pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: EntryId) -> io::Result<()> {
     let voted = log.vote().map(|vote| decode_vote(&vote)).transpose().map_err(io_error)?;
     let term = voted.map_or(0, |vote| vote.term).max(last.term) + 1;
-    let members = BTreeMap::from([(own, Member::at(address))]);
-    let members = Membership::new(vec![BTreeSet::from([own])], members).map_err(io::Error::other)?;
-    let vote = StoredVote { term, node: own, committed: false };
-    let vote = encode_formatted("vote", &vote).map_err(io_error)?;
+    let nodes = BTreeMap::from([(own, Member::at(address))]);
+    let members = Membership::new(vec![BTreeSet::from([own])], nodes).map_err(io::Error::other)?;
+    let vote = encode_formatted("vote", &StoredVote { term, node: own, committed: false }).map_err(io_error)?;
     prefer_own_bodies(log, last).await?;
-    if let Some(imported) = log.stored_bodies(last.index + 1, usize::MAX).pop() {
-        // With the vote, this becomes durable. The purge then keeps the bodies of all entries.
+
+    // If there are imported bodies beyond the end of the log, the new cluster begins after the last of them.
+    if let Some(last_imported) = log.stored_bodies(last.index + 1, usize::MAX).pop() {
+        // Mark all entries as committed, so that the purge keeps their bodies. The mark becomes durable with the vote.
         log.save_committed(Some(last));
         durable(|done| log.save_vote(vote, done)).await?;
-        return begin_with_snapshot(log, EntryId { term, node: own, index: imported + 1 }, members).await;
+        return begin_with_snapshot(log, EntryId { term, node: own, index: last_imported + 1 }, members).await;
     }
+
     let id = EntryId { term, node: own, index: last.index + 1 };
     let entry = Entry { log_id: log_id(id), payload: EntryPayload::Membership(members) };
-    let entry = to_stored(&entry).map_err(io_error)?;
+    let stored = to_stored(&entry).map_err(io_error)?;
     durable(|done| log.save_vote(vote, done)).await?;
-    durable(|done| log.append(vec![entry], done)).await
+    durable(|done| log.append(vec![stored], done)).await
 }
 
-/// The entries of this log become committed, also where the old cluster has committed others. After a purge, an imported
-/// body of such another entry would take the place of the own one.
+/// Where the log has both an uncommitted entry and an imported body, replace the imported body with the entry's own.
+///
+/// The entries of this log become committed, also where the old cluster has committed other entries. An imported body
+/// belongs to the old cluster's entry, and after a purge it would take the place of the right body.
 async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
-    // A completely received snapshot of the old cluster replaces the log.
-    if snapshot::newest(log).ok().flatten().is_some_and(|meta| log.entry_id(meta.last.index) != Some(meta.last)) {
+    // A completely received snapshot of the old cluster replaces the log, so the imported bodies are the right ones.
+    if let Ok(Some(meta)) = snapshot::newest(log)
+        && log.entry_id(meta.last.index) != Some(meta.last)
+    {
         return Ok(());
     }
     let uncertain = log.committed().map_or(0, |committed| committed.index + 1)..=last.index;
@@ -146,7 +170,8 @@ async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
     Ok(())
 }
 
-/// Apply the whole log, and store the result as a snapshot that ends with this membership.
+/// Apply the whole log, and store the result as a snapshot that ends with this membership. The membership gets the
+/// entry `id`, or a later index if the state is beyond that.
 async fn begin_with_snapshot(log: &Log, mut id: EntryId, members: Membership) -> io::Result<()> {
     let mut state = final_state(log)?;
     id.index = id.index.max(state.applied().0 + 1);

@@ -1,4 +1,8 @@
-//! How a replica is started: its parts, and how they are connected.
+//! How a replica is started.
+//!
+//! A start has three steps. It loads the newest snapshot, and creates the shared [`Parts`]. It then starts openraft,
+//! which replays the committed entries after the snapshot. Finally it spawns the background tasks, which run until the
+//! replica stops. The node takes part in elections only later, when one of these tasks has got it admitted.
 
 use super::base::blocking::{blocking, io_error};
 use super::base::clock::Clock;
@@ -29,6 +33,7 @@ use futures_util::future::BoxFuture;
 use keelfs_fs::State;
 use keelfs_log::{Log, StorageError};
 use keelfs_net::{Identity, NodeAddress, NodeId};
+use keelfs_protocol::Comparison;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
 use std::io;
@@ -52,7 +57,7 @@ impl Replica {
         Replica::start_boxed(own, log, members, timing, tuning).await
     }
 
-    /// Without this, each crate that starts a replica would compile all of openraft's tasks.
+    /// Not generic, and boxed. Otherwise each crate that starts a replica would compile all of openraft's tasks.
     #[inline(never)]
     fn start_boxed(
         own: Identity,
@@ -72,74 +77,15 @@ impl Replica {
         tuning: Tuning,
     ) -> anyhow::Result<Replica> {
         let node = own.node.context("a replica needs a node id")?;
-        let (start, failure) = (own.start, FirstFailure::default());
-        let reported = failure.clone();
-        log.on_failure(Box::new(move |error| reported.report(ReplicaFailure::Storage(error))));
-        let admission = Arc::<AdmissionControl>::default();
-        let metrics = admission.metrics.clone();
-        let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
-
-        // A restarted voter does not know when it last heard a leader.
-        let silence = log.vote().map(|_| timing.election_max);
-        let trust = Trust::new(timing.election_max, silence, metrics.clone());
-        let retention = Retention::new(node);
-        let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
-        let published = Arc::new(Published::new(state));
-        let leases = Leases::new(trust, published.clone(), log.state().last);
-        if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
-            entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
-        }
-        let _ = admission.published.set(published.clone());
-        let parts = Arc::new(Parts {
-            own: node,
-            disks: Arc::new(Disks::new(node, log.clone())),
-            syncs: Arc::default(),
-            catching_up: Default::default(),
-            downtime: Downtime::new(log.clone(), published.clone()),
-            log,
-            appended: watch::Sender::new(0),
-            peers,
-            admission,
-            metrics,
-            leases,
-            views: Views::new(published.clone()),
-            retention,
-            published,
-            space: Arc::default(),
-            failure,
-            stop: CancellationToken::new(),
-        });
-
-        let (network, store) = (Network(parts.clone()), Store::new(parts.clone()));
-        let raft = Raft::new(node, config(timing)?, network, store, Machine::new(parts.clone(), loaded)).await;
-        // If a storage error was reported, it says more than the error that openraft made of it.
-        let reported = parts.failure.get();
-        let raft = raft
-            .map_err(|e| reported.map_or_else(|| e.into(), ReplicaFailure::into_error))
-            .context("cannot start raft")?;
-        parts.metrics.begin(raft.metrics());
+        let start = own.start;
+        let (parts, loaded) = create_parts(own, node, log, members, timing).await?;
+        let raft = start_raft(&parts, loaded, timing).await?;
 
         let (report_leader, leader) = watch::channel(None);
         let compared = Arc::default();
-        let last = Arc::clone(&compared);
-        spawn(&raft, &parts, move |raft, parts| Housekeeping { raft, parts, tuning }.run());
-        spawn(&raft, &parts, move |raft, parts| compare::run(raft, parts, last));
-        spawn(&raft, &parts, |_, parts| dead_bodies::run(parts));
-        spawn(&raft, &parts, |raft, parts| async move {
-            let Parts { own, peers, admission, .. } = &*parts;
-            // Once this process is admitted, it takes part in elections.
-            if admission.be_admitted(peers, *own).await {
-                raft.runtime_config().elect(true);
-                admission.stay_known(peers, *own).await;
-            }
-        });
-        spawn(&raft, &parts, |_, parts| async move { parts.downtime.run(&parts.metrics).await });
-        spawn(&raft, &parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
-        spawn(&raft, &parts, move |_, parts| async move { parts.leases.hold(&parts.peers, node, start.run).await });
-        spawn(&raft, &parts, |_, parts| async move { parts.leases.look_ahead().await });
-        spawn(&raft, &parts, move |raft, parts| succession::run(raft, parts, timing));
-        spawn(&raft, &parts, hung_disk::run);
+        spawn_tasks(&raft, &parts, start.run, timing, tuning, Arc::clone(&compared));
         tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));
+
         let inner = ReplicaInner {
             start,
             clock: Clock::default(),
@@ -168,6 +114,110 @@ impl Replica {
     }
 }
 
+/// Load the newest snapshot, and create the parts around its state. Also returns the snapshot's metadata.
+async fn create_parts(
+    own: Identity,
+    node: NodeId,
+    log: Log,
+    members: Addresses,
+    timing: Timing,
+) -> anyhow::Result<(Arc<Parts>, SnapshotMeta)> {
+    let failure = FirstFailure::default();
+    let log_failure = failure.clone();
+    log.on_failure(Box::new(move |error| log_failure.report(ReplicaFailure::Storage(error))));
+
+    // The peers come first, because a damaged snapshot is replaced with the state of one of them.
+    let admission = Arc::<AdmissionControl>::default();
+    let metrics = admission.metrics.clone();
+    let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
+
+    // A restarted voter does not know when it last heard a leader, so it does not vote for one voter lease.
+    let has_voted = log.vote().is_some();
+    let silence = has_voted.then_some(timing.election_max);
+    let trust = Trust::new(timing.election_max, silence, metrics.clone());
+
+    let retention = Retention::new(node);
+    let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
+    let published = Arc::new(Published::new(state));
+    let leases = Leases::new(trust, published.clone(), log.state().last);
+    if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
+        entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
+    }
+    let _ = admission.published.set(published.clone());
+
+    let parts = Arc::new(Parts {
+        own: node,
+        disks: Arc::new(Disks::new(node, log.clone())),
+        syncs: Arc::default(),
+        catching_up: Default::default(),
+        downtime: Downtime::new(log.clone(), published.clone()),
+        log,
+        appended: watch::Sender::new(0),
+        peers,
+        admission,
+        metrics,
+        leases,
+        views: Views::new(published.clone()),
+        retention,
+        published,
+        space: Arc::default(),
+        failure,
+        stop: CancellationToken::new(),
+    });
+    Ok((parts, loaded))
+}
+
+/// Start openraft with our network, log storage and state machine. `loaded` describes the snapshot of the published
+/// state.
+async fn start_raft(parts: &Arc<Parts>, loaded: SnapshotMeta, timing: Timing) -> anyhow::Result<Raft> {
+    let config = config(timing)?;
+    let network = Network(parts.clone());
+    let store = Store::new(parts.clone());
+    let machine = Machine::new(parts.clone(), loaded);
+    let started = Raft::new(parts.own, config, network, store, machine).await;
+
+    // If a storage error was reported, it says more than the error that openraft made of it.
+    let explain = |error| match parts.failure.get() {
+        Some(failure) => failure.into_error(),
+        None => anyhow::Error::from(error),
+    };
+    let raft = started.map_err(explain).context("cannot start raft")?;
+    parts.metrics.begin(raft.metrics());
+    Ok(raft)
+}
+
+/// Spawn the background tasks. `run` identifies this start of the node, and `compared` receives the results of the
+/// comparisons of states.
+fn spawn_tasks(
+    raft: &Raft,
+    parts: &Arc<Parts>,
+    run: u64,
+    timing: Timing,
+    tuning: Tuning,
+    compared: Arc<parking_lot::Mutex<Comparison>>,
+) {
+    spawn(raft, parts, move |raft, parts| Housekeeping { raft, parts, tuning }.run());
+    spawn(raft, parts, move |raft, parts| compare::run(raft, parts, compared));
+    spawn(raft, parts, |_, parts| dead_bodies::run(parts));
+    spawn(raft, parts, join_elections);
+    spawn(raft, parts, |_, parts| async move { parts.downtime.run(&parts.metrics).await });
+    spawn(raft, parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
+    spawn(raft, parts, move |_, parts| async move { parts.leases.hold(&parts.peers, parts.own, run).await });
+    spawn(raft, parts, |_, parts| async move { parts.leases.look_ahead().await });
+    spawn(raft, parts, move |raft, parts| succession::run(raft, parts, timing));
+    spawn(raft, parts, hung_disk::run);
+}
+
+/// Get this process admitted, and then let it take part in elections.
+async fn join_elections(raft: Raft, parts: Arc<Parts>) {
+    let Parts { own, peers, admission, .. } = &*parts;
+    let is_admitted = admission.be_admitted(peers, *own).await;
+    if is_admitted {
+        raft.runtime_config().elect(true);
+        admission.stay_known(peers, *own).await;
+    }
+}
+
 /// Run a task until the replica stops.
 fn spawn<T: Future<Output: Send> + Send + 'static>(
     raft: &Raft,
@@ -179,20 +229,21 @@ fn spawn<T: Future<Output: Send> + Send + 'static>(
 
 /// Load the newest snapshot. If it is damaged and the log alone is not enough, replace it with the state of a peer.
 async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Result<(SnapshotMeta, State)> {
-    let load = || {
+    let load_from_disk = || {
         let log = log.clone();
         blocking(move || snapshot::load(&log))
     };
-    let loaded = match load().await {
+    let loaded = match load_from_disk().await {
         Err(error) => match storage_error(&error) {
             Some(damage @ StorageError::Damaged { .. }) => {
                 state::fetch_snapshot(log, peers, retention, damage).await.map_err(io_error)?;
-                load().await?
+                load_from_disk().await?
             }
             _ => return Err(error),
         },
         Ok(loaded) => loaded,
     };
+    // Without a snapshot, the node begins with an empty state.
     let Some((meta, state)) = loaded else { return Ok(Default::default()) };
     Ok((meta.snapshot_meta().map_err(io_error)?, state))
 }
@@ -200,12 +251,14 @@ async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Resul
 /// Report changes of the leader, and the end of Raft.
 async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>, parts: Arc<Parts>) {
     loop {
-        let now = {
+        let current = {
             let role = role.borrow_and_update();
-            role.current_leader.filter(|leader| *leader != role.id || role.state.is_leader())
+            // This node counts only if it does lead.
+            role.current_leader.filter(|node| *node != role.id || role.state.is_leader())
         };
-        if leader.send_if_modified(|before| std::mem::replace(before, now) != now) {
-            match now {
+        let has_changed = leader.send_if_modified(|known| std::mem::replace(known, current) != current);
+        if has_changed {
+            match current {
                 Some(node) => tracing::info!("node {node} leads"),
                 None => tracing::info!("no leader is known"),
             }

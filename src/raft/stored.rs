@@ -1,7 +1,9 @@
-//! The files in the log of a stopped node, without Raft and without a change on its disk.
+//! Reads the tree of a stopped node from its log, without Raft and without a change on its disk, as `backup --data`
+//! does.
 //!
-//! All entries are applied, as by [`recover`](super::recover): after a crash, the log does not know that its last ones
-//! were committed. Nothing is applied after a lost entry, because the later ones may mean other inodes without it.
+//! All entries are applied, even those that the log does not know to be committed: after a crash, it does not know that
+//! of its last ones. [`recover`](super::recover) does the same. Nothing is applied after a lost entry, because without
+//! it the later ones may mean other inodes.
 
 use super::base::blocking::io_error;
 use super::base::errors::storage_error;
@@ -26,31 +28,48 @@ pub struct StoredTree {
 }
 
 impl StoredTree {
-    /// `directory` is that of the log. No node may use it meanwhile.
+    /// Open the log in `directory`, and replay it. A damaged log gives what is left of the tree. No node may use the
+    /// directory meanwhile.
     pub fn open(directory: &Path) -> io::Result<StoredTree> {
         let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
-        let opened = Log::inspect(ReadOnlyDisk::open(directory)?, options.clone()).map_err(io_error);
-        let replay = |(log, is_torn)| Ok(StoredTree { is_torn, ..StoredTree::replay(log, Vec::new())? });
-        let refusal = match opened.and_then(replay) {
+        let disk = ReadOnlyDisk::open(directory)?;
+        let first_damage = match StoredTree::open_intact(disk, options.clone()) {
             Err(error) if is_damage(&error) => error.to_string(),
             result => return result,
         };
+
         let (log, found) = Log::salvage(ReadOnlyDisk::open(directory)?, options).map_err(io_error)?;
-        let found = found.iter().map(StorageError::to_string).filter(|damage| *damage != refusal);
-        StoredTree::replay(log, [refusal.clone()].into_iter().chain(found).collect())
+        let mut damage = vec![first_damage.clone()];
+        damage.extend(found.iter().map(StorageError::to_string).filter(|text| *text != first_damage));
+        StoredTree::replay(log, damage)
     }
 
+    /// Open and replay a log without salvaging anything.
+    fn open_intact(disk: ReadOnlyDisk, options: Options) -> io::Result<StoredTree> {
+        let (log, is_torn) = Log::inspect(disk, options).map_err(io_error)?;
+        let tree = StoredTree::replay(log, Vec::new())?;
+        Ok(StoredTree { is_torn, ..tree })
+    }
+
+    /// Load the newest snapshot, and apply the later entries up to the first unreadable one, which is added to
+    /// `damage`.
     pub(crate) fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
         let (mut state, first) = match snapshot::load(&log)? {
             None => (State::new(), 0),
-            // The node was installing this snapshot of a peer, and its own entries are from another history.
+            // The node was installing this snapshot of a peer. Its own entries are from another history, so none is
+            // applied.
             Some((meta, state)) if log.entry_id(meta.last.index) != Some(meta.last) => (state, u64::MAX),
             Some((meta, state)) => (state, meta.last.index + 1),
         };
         let end = log.state().last.map_or(0, |last| last.index + 1);
+        let with_bodies = false;
         for index in first..end {
-            match log.entries(index, index + 1, 0, false) {
-                Ok(entries) => entries.iter().try_for_each(|entry| apply(&mut state, entry))?,
+            match log.entries(index, index + 1, 0, with_bodies) {
+                Ok(entries) => {
+                    for entry in &entries {
+                        apply(&mut state, entry)?;
+                    }
+                }
                 Err(error) => {
                     damage.push(format!("{error}, so the later entries up to {} cannot be used", end - 1));
                     break;
@@ -79,6 +98,7 @@ impl StoredTree {
     }
 }
 
+/// Whether a salvage may help against this error. It does not help against missing permissions.
 fn is_damage(error: &io::Error) -> bool {
     match storage_error(error) {
         Some(StorageError::Damaged { .. }) => true,
@@ -87,6 +107,7 @@ fn is_damage(error: &io::Error) -> bool {
     }
 }
 
+/// Apply one stored entry, as the state machine of a running node does.
 fn apply(state: &mut State, entry: &Entry) -> io::Result<()> {
     let index = LogIndex(entry.id.index);
     match recorded(&entry.command).map_err(io_error)? {

@@ -7,8 +7,8 @@ use keelfs_fs::ClusterTime;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 impl Cluster {
-    /// Stop all nodes, change their notes as if they had stopped so many hours earlier, and start them again. Returns
-    /// by how many hours cluster time has advanced.
+    /// Stop all nodes, change their records of the time as if they had stopped so many hours earlier, and start them
+    /// again. Returns by how many hours cluster time has advanced.
     async fn stop_for(&mut self, hours: [i64; 3]) -> u64 {
         self.put("before", body(1, 10)).await;
         self.agree().await;

@@ -224,7 +224,8 @@ impl Cluster {
         node.running = Some(Running { replica, server, stop, disk: Arc::downgrade(&disk) });
     }
 
-    /// As when a process ends, nothing writes to the node's disk afterwards. The test must hold no clone of the replica.
+    /// As when a process ends, nothing writes to the node's disk afterwards. The test must hold no clone of the
+    /// replica.
     async fn stop(&mut self, id: NodeId) {
         let Running { replica, server, stop, disk } = self.nodes[id as usize - 1].running.take().unwrap();
         stop.cancel();
