@@ -6,12 +6,17 @@ use crate::text::{printable, size, unicode};
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 use std::time::{Duration, Instant};
 
+/// The priority of warnings in the journal.
+const WARNING_PRIORITY: u8 = 4;
+/// The shortest time between two updates by [`Progress::count`].
+const COUNT_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Print a warning. The subcommand continues.
 pub fn warn(text: &str) {
-    write_message(4, text);
+    write_message(WARNING_PRIORITY, text);
 }
 
-/// `priority`: for the journal, see `sd-daemon(3)`.
+/// Print a message on standard error. `priority` is used only if that is the journal: see `sd-daemon(3)`.
 pub fn write_message(priority: u8, text: &str) {
     let mark = if is_journal() { format!("<{priority}>") } else { String::new() };
     // Messages may contain line breaks. Other control characters can only come from names that users chose.
@@ -22,20 +27,20 @@ pub fn write_message(priority: u8, text: &str) {
 /// Whether standard error goes to journald. The environment variable alone does not show this, because the program that
 /// started this one may have redirected standard error.
 pub fn is_journal() -> bool {
-    let stream = std::env::var("JOURNAL_STREAM").ok();
-    let named = stream.as_deref().and_then(|stream| stream.split_once(':'));
-    let Some((Ok(device), Ok(inode))) = named.map(|(device, inode)| (device.parse(), inode.parse())) else {
-        return false;
-    };
+    // systemd sets the variable to `DEVICE:INODE` of its stream.
+    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
+    let Some((device, inode)) = stream.split_once(':') else { return false };
+    let Ok(device) = device.parse() else { return false };
+    let Ok(inode) = inode.parse() else { return false };
     rustix::fs::fstat(std::io::stderr()).is_ok_and(|stat| (stat.st_dev, stat.st_ino) == (device, inode))
 }
 
-/// The same for standard error. All messages go there.
+/// Converts bytes, such as a file name, to text for standard error. On a terminal, control characters are escaped.
 pub fn for_stderr(text: &[u8]) -> String {
     if stderr().is_terminal() { printable(text) } else { unicode(text) }
 }
 
-/// A path for a command that the user will copy into a shell.
+/// Quotes a path, if necessary, for a command that the user will copy into a shell.
 pub fn shell_word(path: &std::path::Path) -> String {
     let text = path.to_string_lossy();
     if text.chars().all(|sign| sign.is_alphanumeric() || "/.-_".contains(sign)) {
@@ -44,7 +49,7 @@ pub fn shell_word(path: &std::path::Path) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// Write bytes unchanged. Returns `false` if the reader has closed the pipe.
+/// Write bytes unchanged to standard output. Returns `false` if the reader has closed the pipe.
 pub fn raw(bytes: &[u8]) -> ExitResult<bool> {
     let mut out = stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -56,7 +61,9 @@ pub fn raw(bytes: &[u8]) -> ExitResult<bool> {
 /// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a
 /// terminal.
 pub struct Progress {
+    /// Whether a line was printed, and so must be erased at the end.
     shown: bool,
+    /// When [`Progress::count`] last showed a line.
     counted: Instant,
 }
 
@@ -67,7 +74,7 @@ impl Progress {
 
     /// Show how far a backup or a restore is, a few times a second.
     pub fn count(&mut self, doing: &str, names: u64, bytes: u64) {
-        if self.counted.elapsed() >= Duration::from_millis(200) {
+        if self.counted.elapsed() >= COUNT_INTERVAL {
             self.counted = Instant::now();
             self.show(&format!("{doing}: {names} names, {}", size(bytes)));
         }

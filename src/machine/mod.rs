@@ -1,5 +1,8 @@
 //! What keelfs does on this machine: it supervises processes and mounts, works with systemd and container engines, and
-//! keeps the machine's settings and keys.
+//! keeps the machine's settings and certificates.
+//!
+//! The layers below know only the cluster. But a command such as `keelfs setup` must also write files in `/etc`, start
+//! a service, and wait for a mount. All such work on the local machine is here.
 //!
 //! The command line parses arguments, calls this module, and prints the result. So this module knows neither the parser
 //! nor `--json`. It shows only warnings and progress, through `console`. Each layer uses only itself and the layers
@@ -11,7 +14,7 @@
 //! | 2 | `process` `settings` | this process, its log and its children; the files that describe the machine's node |
 //! | 3 | `remote` `lock` `mounted_path` | the connection to a cluster; the command that `keelfs lock` supervises; where a local path is in a cluster |
 //! | 4 | `host` `files` | fstab, units, containers, and the processes that use a mount; updating and syncing files through a mount |
-//! | 5 | `mount` `keys` | mount points, and the process of a mount; the authority and its invitations |
+//! | 5 | `mount` `keys` | mount points, and the process of a mount; the CA and its invitations |
 //! | 6 | `node` `cluster` | how the machine's node joins and runs; a whole cluster on this machine |
 //! | 7 | `setup` `remount` `systemd` | procedures that compose the others; what the units of the package run |
 

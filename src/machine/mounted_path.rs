@@ -1,5 +1,10 @@
 //! Maps a path of this machine to its mount of keelfs, its cluster, and its path in the tree.
 //!
+//! Users give subcommands local paths, but the cluster knows only paths in the tree. For example, if the directory
+//! `/team` of the tree is mounted at `/srv/shared`, then `/srv/shared/app/log` is `/team/app/log` in the tree. The
+//! kernel's table says which mount has a path. The mount's [`Origin`], an extended attribute, says which directory of
+//! which cluster the mount shows.
+//!
 //! The kernel walks the path, so links, `..` and bind mounts mean what they mean to a shell. A mount may never answer,
 //! so each walk has a time limit.
 
@@ -18,13 +23,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A hint or a warning is not worth a longer wait.
+/// The time limit for a lookup that only serves a hint or a warning.
 pub const HINT_TIME: Duration = Duration::from_secs(10);
-/// A mount tells its origin without the cluster, unless its process is stopped or has not connected yet.
+/// The time limit for reading an origin. A mount answers without asking the cluster, unless its process is stopped or
+/// has not connected yet.
 const ORIGIN_TIME: Duration = Duration::from_secs(2);
-/// A hint tries so many mounts, because each try reads the table of mounts.
+/// How many mounts [`local_path`] tries at most. Each try reads the table of mounts.
 const CANDIDATES_MAX: usize = 4;
 
+/// A mount of keelfs on this machine.
 #[derive(Clone)]
 pub struct Mount {
     pub entry: MountInfo,
@@ -32,44 +39,58 @@ pub struct Mount {
     pub origin: Option<Origin>,
 }
 
+/// A local path in a mount of keelfs, split into a directory that exists and the names below that directory.
 pub struct MountedPath {
     pub mount: Mount,
-    /// The last existing directory on the way, from the mount point. Empty for the mount point itself.
+    /// The last existing directory of the path, relative to the mount point. Empty for the mount point itself.
     directory: PathBuf,
-    /// Proves the path of that directory: the kernel may not know that another machine has moved it (V14).
+    /// The inode of `directory`, with which a caller can verify that path. The kernel may not know that another machine
+    /// has moved the directory (V14 in SEMANTICS.md).
     pub directory_ino: u64,
-    /// The names below that directory.
+    /// The names below `directory`.
     rest: PathBuf,
+    /// Whether the whole path exists.
     pub exists: bool,
 }
 
 impl Mount {
-    /// Needs no majority, and works in a dead mount. Opening `.` would ask the mount for the permissions.
+    /// The mount that contains the working directory. This needs no majority, and works in a dead mount, because it
+    /// goes through `/proc`: opening `.` would ask the mount for the permissions.
     pub fn of_working_directory() -> Option<Mount> {
         Mount::of(&handle(Path::new("/proc/self/cwd"), OFlags::empty()).ok()?)
     }
 
+    /// The mount that contains an open file. `None`: the file is in no mount of keelfs.
     pub fn of(file: &File) -> Option<Mount> {
         let id = mount_id(file)?;
         let entry = our_mounts().find(|entry| u64::from(entry.id) == id)?;
         Some(Mount { entry, origin: origin_at(link_to(file)) })
     }
 
-    /// What the mount point shows, from the root of the whole tree.
+    /// The directory that the mount point shows, as a path from the root of the whole tree.
     pub fn top(&self) -> Option<TreePath> {
-        TreePath::new(&[&self.origin.as_ref()?.directory[..], bytes(&self.entry.root)].concat()).ok()
+        let origin = self.origin.as_ref()?;
+        // For a bind mount, `entry.root` is its source within the original mount.
+        TreePath::new(&[&origin.directory[..], bytes(&self.entry.root)].concat()).ok()
+    }
+
+    /// Where this mount would show a path of the tree. `None`: the path is not below [`Mount::top`].
+    fn local_path_of(&self, path: &TreePath) -> Option<PathBuf> {
+        let below_top = path.as_ref().strip_prefix(self.top()?).ok()?;
+        Some(self.entry.path.join(below_top))
     }
 }
 
 impl MountedPath {
-    /// The path need not exist, and a link at its end stands for itself. `None`: it is in no mount of keelfs.
+    /// Finds the mount of a local path. The path need not exist, and a link at its end is not followed. `None`: the
+    /// path is in no mount of keelfs.
     pub fn find(local: &Path, limit: Duration) -> io::Result<Option<MountedPath>> {
         let local = local.to_owned();
         let found = within(limit, move || walk(&local));
         found.unwrap_or_else(|| Err(io::Error::new(ErrorKind::TimedOut, "its mount does not answer")))
     }
 
-    /// For a hint or a warning.
+    /// Like [`MountedPath::find`], for a hint or a warning: any failure gives `None`.
     pub fn if_known(local: &Path) -> Option<MountedPath> {
         MountedPath::find(local, HINT_TIME).ok()?
     }
@@ -79,39 +100,55 @@ impl MountedPath {
         Some(self.mount.top()?.join(bytes(&self.directory)))
     }
 
-    /// Whether the last name is a mount point, a dot, or a link before a slash.
+    /// Whether the path reaches its file by something other than the file's own name: the last name is a mount point,
+    /// a dot, or a link before a slash.
     pub fn is_alias(&self) -> bool {
         self.rest.as_os_str().is_empty()
     }
 
+    /// The complete path, from the root of the whole tree.
     pub fn whole(&self) -> Option<TreePath> {
         Some(self.directory()?.join(bytes(&self.rest)))
     }
 }
 
+/// Does the work of [`MountedPath::find`], without a time limit.
 fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     let local = Path::new(".").join(local);
     let itself = handle(&local, OFlags::NOFOLLOW).ok();
     let exists = itself.is_some();
     let (mut directory, mut rest) = last_directory(&local)?;
+
+    // With `link/`, and with a mount point, the last name is not the file's name in the tree. Use the file itself.
     let has_slash_after_link = !local.is_symlink() && local.components().as_path().is_symlink();
-    if let Some(itself) = itself.filter(|itself| has_slash_after_link || mount_id(itself) != mount_id(&directory)) {
-        (directory, rest) = (itself, PathBuf::new());
+    if let Some(itself) = itself
+        && (has_slash_after_link || mount_id(&itself) != mount_id(&directory))
+    {
+        directory = itself;
+        rest = PathBuf::new();
     }
+
     let Some(mount) = Mount::of(&directory) else { return Ok(None) };
     let directory_ino = directory.metadata()?.ino();
-    // The kernel appends " (deleted)" to the path of a file without a name.
+    let absolute = link_to(&directory).read_link()?;
+    // The kernel appends " (deleted)" to the path of a file without a name, so the prefix does not match then.
     let nameless = |_| io::Error::other("it is a bind mount of a file that was removed or replaced; mount it again");
-    let directory = link_to(&directory).read_link()?.strip_prefix(&mount.entry.path).map_err(nameless)?.into();
-    Ok(Some(MountedPath { mount, directory, directory_ino, rest, exists }))
+    let relative = absolute.strip_prefix(&mount.entry.path).map_err(nameless)?.into();
+    Ok(Some(MountedPath { mount, directory: relative, directory_ino, rest, exists }))
 }
 
 /// The last directory that exists before the last name of a path, and the names after that directory.
 fn last_directory(local: &Path) -> io::Result<(File, PathBuf)> {
-    for above in local.ancestors().skip(usize::from(local.file_name().is_some())) {
+    // The first ancestor is the path itself, which counts only if it does not end in a name.
+    let skipped = usize::from(local.file_name().is_some());
+    for above in local.ancestors().skip(skipped) {
         match handle(above, OFlags::DIRECTORY) {
             Err(why) if why.kind() == ErrorKind::NotFound && above.file_name().is_some() => {}
-            opened => return Ok((opened?, local.strip_prefix(above).map_err(io::Error::other)?.iter().collect())),
+            opened => {
+                let directory = opened?;
+                let rest = local.strip_prefix(above).map_err(io::Error::other)?;
+                return Ok((directory, rest.iter().collect()));
+            }
         }
     }
     Err(ErrorKind::NotFound.into())
@@ -124,35 +161,42 @@ pub fn local_target(local: &Path) -> Option<Statx> {
     within(HINT_TIME, move || statx(CWD, local, AtFlags::empty(), wanted).ok())?
 }
 
-/// The reverse of [`MountedPath`]: where a mount of this machine has a path of the tree. `None` also if several
-/// clusters may be mounted.
+/// The reverse of [`MountedPath`]: the local path at which a mount of this machine shows a path of the tree. `None`
+/// also if several clusters may be mounted.
 pub fn local_path(path: &TreePath) -> Option<PathBuf> {
-    // Bind mounts share the origin of their device.
-    let mut origins = BTreeMap::new();
-    let with_origin = |entry: MountInfo| {
-        let origin = origins.entry(entry.device).or_insert_with(|| origin_at(entry.path.clone())).clone();
-        origin.is_some().then_some(Mount { origin, entry })
-    };
-    let mounts: Vec<_> = our_mounts().map(with_origin).collect::<Option<_>>()?;
+    let mounts = mounts_with_origins()?;
     let cluster = |mount: &Mount| mount.origin.as_ref().map(|origin| origin.cluster);
     if mounts.iter().any(|mount| cluster(mount) != cluster(&mounts[0])) {
         return None;
     }
-    let through = |mount: &Mount| Some(mount.entry.path.join(path.as_ref().strip_prefix(mount.top()?).ok()?));
-    let leads_there = |found: MountedPath| found.rest.iter().count() <= 1 && found.whole().as_ref() == Some(path);
-    let mut candidates = mounts.iter().filter_map(through).take(CANDIDATES_MAX);
-    candidates.find(|local| MountedPath::if_known(local).is_some_and(leads_there))
+
+    let mut candidates = mounts.iter().filter_map(|mount| mount.local_path_of(path)).take(CANDIDATES_MAX);
+    // A candidate must lead back to the same path, and only its last name may be missing.
+    let leads_back = |found: MountedPath| found.rest.iter().count() <= 1 && found.whole().as_ref() == Some(path);
+    candidates.find(|local| MountedPath::if_known(local).is_some_and(leads_back))
+}
+
+/// All mounts of keelfs. `None`: the origin of one of them is unknown.
+fn mounts_with_origins() -> Option<Vec<Mount>> {
+    // Bind mounts share the origin of their device.
+    let mut origins = BTreeMap::new();
+    let mut mounts = Vec::new();
+    for entry in our_mounts() {
+        let origin = origins.entry(entry.device).or_insert_with(|| origin_at(entry.path.clone())).clone()?;
+        mounts.push(Mount { origin: Some(origin), entry });
+    }
+    Some(mounts)
 }
 
 /// Whether keelfs itself serves this file. A layer such as mergerfs passes attributes on, but caches contents and drops
 /// syncs.
 pub fn is_on_keelfs(file: &File) -> io::Result<bool> {
-    let device = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
-    let device = (device.stx_dev_major, device.stx_dev_minor);
+    let stat = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
+    let device = (stat.stx_dev_major, stat.stx_dev_minor);
     if let Some(entry) = mounts().find(|entry| entry.device == device) {
         return Ok(entry.is_ours());
     }
-    // A chroot may hide the mount from the table. A mount of an earlier release has no origin.
+    // A chroot may hide the mount from the table, so ask the mount. A mount of an earlier release has no origin.
     Ok(match read_origin(|value| fgetxattr(file, Origin::ATTRIBUTE, value)) {
         Some(origin) => origin.device == Some(device),
         None => fgetxattr(file, "keelfs.version", &mut [0_u8; 0]).is_ok(),
@@ -163,10 +207,12 @@ fn mounts() -> impl Iterator<Item = MountInfo> {
     MountInfo::all_of(Path::new("/proc/thread-self")).into_iter()
 }
 
+/// The kernel's entries for the mounts of keelfs.
 pub fn our_mounts() -> impl Iterator<Item = MountInfo> {
     mounts().filter(MountInfo::is_ours)
 }
 
+/// The origin of the mount that contains this path. `None`: the mount has none, or has not answered in time.
 pub fn origin_at(path: PathBuf) -> Option<Origin> {
     within(ORIGIN_TIME, move || read_origin(|value| getxattr(path, Origin::ATTRIBUTE, value)))?
 }
@@ -177,15 +223,17 @@ fn read_origin(read: impl FnOnce(&mut [u8]) -> rustix::io::Result<usize>) -> Opt
     serde_json::from_slice(&value[..length]).ok()
 }
 
+/// Opens a path with `O_PATH`, which only identifies the file.
 fn handle(path: &Path, flags: OFlags) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags | OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
-/// Sends no request to the mount.
+/// The kernel's id of the mount that contains the file. This sends no request to the mount.
 pub fn mount_id(file: &File) -> Option<u64> {
     Some(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok()?.stx_mnt_id)
 }
 
+/// The link in `/proc` that leads to an open file, even if the file has no name.
 pub fn link_to(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

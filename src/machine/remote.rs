@@ -1,4 +1,10 @@
-//! The connection to a running cluster: which nodes this process contacts, with which keys, and for how long.
+//! The connection to a running cluster: which nodes this process contacts, with which certificate, and for how long.
+//!
+//! A subcommand builds one [`Remote`] from its flags or the machine's settings, and asks everything through it. For
+//! example, `keelfs member list` needs the [roster](Remote::roster), and `keelfs ls` needs the [tree](Remote::tree).
+//!
+//! The time limit counts from the creation of the `Remote`, so the requests of a subcommand share it. Once the
+//! responding nodes have shown which cluster is meant, requests go only to that cluster.
 
 use crate::client::{self, Chosen, NODES_VARIABLE, TreePath, choose_cluster, look_up, no_response};
 use crate::fs::{LogIndex, Query, Refusal, SessionEntry, SessionId};
@@ -29,20 +35,28 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 const SESSIONS_PER_REQUEST: u32 = 1000;
 
-/// A running cluster: the nodes to contact, the keys, and the time limit of the subcommand.
+/// A running cluster: the nodes to contact, the certificate, and the time limit of the subcommand.
 pub struct Remote {
+    /// A client of all `nodes`. [`Remote::client`] prefers that of `chosen`.
     client: ClusterClient,
     keys: Option<Keys>,
+    /// The id of the expected cluster. Nil: any cluster that responds.
     cluster: Uuid,
-    /// The cluster that [`Remote::check_access`] has chosen, and a client of only that one.
-    found: OnceLock<(Uuid, ClusterClient)>,
+    /// The cluster that [`Remote::check_access`] has chosen.
+    chosen: OnceLock<ChosenCluster>,
     nodes: Vec<SocketAddr>,
     pub timeout: Duration,
     started: Instant,
 }
 
+/// The id of a cluster, and a client of only that cluster.
+struct ChosenCluster {
+    id: Uuid,
+    client: ClusterClient,
+}
+
 impl Remote {
-    /// The cluster of this machine's settings, with its keys unless there are others.
+    /// The cluster of this machine's settings. `keys` names a certificate directory other than the machine's own.
     pub fn of_machine(local: &Local, keys: Option<&Path>, timeout: Duration) -> ExitResult<Remote> {
         let (cluster, nodes) = local.cluster()?.ok_or_else(|| {
             if local.needs_root() {
@@ -55,32 +69,36 @@ impl Remote {
                  cluster's directory with --dir. After `keelfs setup`, root needs neither"
             ))
         })?;
-        Remote::to(look_up(&nodes)?, cluster, client::load_keys(local.keys(keys).as_deref())?, timeout)
+        let addresses = look_up(&nodes)?;
+        let keys = client::load_keys(local.keys(keys).as_deref())?;
+        Remote::to(addresses, cluster, keys, timeout)
     }
 
+    /// The cluster at these addresses. With a nil `cluster`, any cluster is accepted.
     pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> ExitResult<Remote> {
         let client = ClusterClient::with_keys(nodes.clone(), cluster, keys.clone());
         let client = client.context(|| "cannot reach a cluster".into())?;
-        Ok(Remote { client, keys, cluster, found: OnceLock::new(), nodes, timeout, started: Instant::now() })
+        Ok(Remote { client, keys, cluster, chosen: OnceLock::new(), nodes, timeout, started: Instant::now() })
     }
 
     pub fn client(&self) -> &ClusterClient {
-        self.found.get().map_or(&self.client, |(_, client)| client)
+        self.chosen.get().map_or(&self.client, |chosen| &chosen.client)
     }
 
     pub fn keys(&self) -> Option<&Keys> {
         self.keys.as_ref()
     }
 
-    /// Whether this client uses keys. Then the nodes have keys, too.
+    /// Whether this client has a certificate. Then the nodes have certificates, too.
     pub fn has_keys(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// A path of this client from the root of the whole tree, as a backup records it.
+    /// A path from the root of the whole tree, as a backup records it. The paths of a client with a scoped certificate
+    /// begin at the certificate's directory.
     pub fn whole_path(&self, path: &TreePath) -> String {
-        let above =
-            self.keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).filter(|above| above != b"/");
+        let scope = self.keys.as_ref().and_then(Keys::limit);
+        let above = scope.map(|scope| scope.path.clone()).filter(|above| above != b"/");
         let below = if above.is_some() && path.is_root() { &[][..] } else { path.as_bytes() };
         [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
     }
@@ -90,7 +108,7 @@ impl Remote {
         self.started + self.timeout
     }
 
-    /// The tree, with a session for this purpose.
+    /// A proxy whose session has this purpose as its label.
     pub fn proxy(&self, purpose: &str) -> Proxy {
         client::Client::with_session(self.client(), purpose, self.timeout).proxy
     }
@@ -103,7 +121,8 @@ impl Remote {
         Ok(tree)
     }
 
-    /// Use the tree, and end the session afterwards.
+    /// Use the tree, and end the session afterwards. If the work fails on full disks, the error also says how much
+    /// space snapshots take.
     pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
         let tree = self.tree().await?;
         let mut result = work(&tree).await;
@@ -117,27 +136,32 @@ impl Remote {
         result
     }
 
-    /// The same for a subcommand that runs for long. The only node that was named may fail at any moment.
+    /// Like [`Remote::with_tree`], for a subcommand that runs for long. The user may have named only one node, which
+    /// may fail at any moment, so the client first learns the addresses of all members.
     pub async fn with_all_nodes<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
         self.check_access().await?;
         self.client().learn_members(self.deadline().min(Instant::now() + LEADER_TIMEOUT)).await;
         self.with_tree(work).await
     }
 
+    /// [`Remote::choose_cluster`], with the error of a subcommand.
     pub async fn check_access(&self) -> ExitResult {
         Ok(self.choose_cluster().await?)
     }
 
     /// [Choose the cluster](choose_cluster). From then on, only that one is used.
     pub async fn choose_cluster(&self) -> client::Result {
-        if self.found.get().is_none()
-            && let Some(Chosen { cluster, client, warning }) =
-                choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?
-        {
+        if self.chosen.get().is_some() {
+            return Ok(());
+        }
+        let chosen = choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?;
+        if let Some(Chosen { cluster, client, warning }) = chosen {
             // Of several tasks that choose at the same time, only one warns.
-            self.found.get_or_init(|| {
-                warning.inspect(|warning| warn(warning));
-                (cluster, client)
+            self.chosen.get_or_init(|| {
+                if let Some(warning) = &warning {
+                    warn(warning);
+                }
+                ChosenCluster { id: cluster, client }
             });
         }
         Ok(())
@@ -146,21 +170,21 @@ impl Remote {
     /// The id of the cluster that responds.
     pub async fn cluster(&self) -> ExitResult<Uuid> {
         self.check_access().await?;
-        match self.known_cluster() {
-            cluster if cluster.is_nil() => {
-                Ok(self.client.status(self.deadline()).await.map_err(|_| self.no_response())?.cluster)
-            }
-            cluster => Ok(cluster),
+        let known = self.known_cluster();
+        if !known.is_nil() {
+            return Ok(known);
         }
+        let status = self.client.status(self.deadline()).await.map_err(|_| self.no_response())?;
+        Ok(status.cluster)
     }
 
-    /// Nil: none has responded yet.
+    /// The id of the chosen or else the expected cluster. Nil: none is expected, and none has responded yet.
     fn known_cluster(&self) -> Uuid {
-        self.found.get().map_or(self.cluster, |(cluster, _)| *cluster)
+        self.chosen.get().map_or(self.cluster, |chosen| chosen.id)
     }
 
-    /// The same, but restricted to the cluster that responds now, even if later another one responds at these
-    /// addresses.
+    /// A `Remote` for the same nodes that is restricted to the cluster that responds now, even if later another
+    /// cluster responds at these addresses.
     pub async fn pinned(self) -> ExitResult<Remote> {
         self.check_access().await?;
         let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
@@ -170,25 +194,23 @@ impl Remote {
     /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let deadline = self.deadline().min(Instant::now() + limit);
-        let confirms = async |proxy: Proxy| {
-            let answer = proxy.confirmed_query(Query::Usage, deadline).await;
-            // The directory of a limited key may be missing.
-            matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
-        };
-        // A node that catches up answers only when it is done.
+        // A node that is catching up answers only when it has caught up. So after a while, ask the leader too.
         let through_leader = async {
             tokio::time::sleep(limit / 5).await;
-            let leader = self.leader_in(&self.client().roster(deadline).await.ok()?).await?;
-            Some(confirms(leader.proxy("status")).await)
+            let roster = self.client().roster(deadline).await.ok()?;
+            let leader = self.leader_in(&roster).await?;
+            Some(is_confirmed_by_majority(leader.proxy("status"), deadline).await)
         };
         tokio::select! {
-            is_confirmed = confirms(self.proxy("status")) => is_confirmed,
+            is_confirmed = is_confirmed_by_majority(self.proxy("status"), deadline) => is_confirmed,
             Some(true) = Box::pin(through_leader) => true,
         }
     }
 
+    /// A client that contacts only the leader that this roster names.
     async fn leader_in(&self, roster: &Roster) -> Option<ClusterClient> {
-        let address: NodeAddress = roster.nodes.get(&roster.leader?)?.member.address.parse().ok()?;
+        let leader = roster.nodes.get(&roster.leader?)?;
+        let address: NodeAddress = leader.member.address.parse().ok()?;
         self.only(address.looked_up().await.ok()?).ok()
     }
 
@@ -217,8 +239,9 @@ impl Remote {
 
     /// The members that are witnesses, according to the node that has sent this roster.
     pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
-        // Only the roster of a leader says who responds.
-        if roster.failure_tolerance().is_some()
+        // Only the roster of a leader has a failure tolerance, because only the leader knows who responds.
+        let is_of_leader = roster.failure_tolerance().is_some();
+        if is_of_leader
             && let Some(leader) = self.leader_in(roster).await
             && let Ok(witnesses) = leader.witnesses(Instant::now() + LEADER_TIMEOUT).await
         {
@@ -234,7 +257,8 @@ impl Remote {
         // Earlier steps may have used up the time of the command.
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         let addresses = self.client().addresses(roster, deadline).await;
-        Box::pin(gather_members(self.client(), roster, addresses)).await.0
+        let (reports, _) = Box::pin(gather_members(self.client(), roster, addresses)).await;
+        reports
     }
 
     /// The state and the problems of the cluster with these members. A name that does not resolve within `lookup_time`
@@ -244,8 +268,8 @@ impl Remote {
         Box::pin(Watch::new(self.client().clone()).sample_of(roster, addresses)).await
     }
 
-    /// The same, and whether a majority has confirmed a read. A leader that has lost its majority may not have noticed,
-    /// so the reports alone are not enough.
+    /// The [overview](Remote::overview), and whether a majority has confirmed a read. A leader that has lost its
+    /// majority may not have noticed, so the reports alone are not enough.
     pub async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
         let roster = self.roster().await?;
         let lookup_time = LEADER_TIMEOUT.max(self.timeout / 3);
@@ -346,7 +370,15 @@ impl Remote {
     }
 }
 
-/// For `keelfs sessions`: the subcommand, and the program that `lock` runs. Other arguments may be secret.
+/// Whether a majority confirms a query through this proxy before the deadline.
+async fn is_confirmed_by_majority(proxy: Proxy, deadline: Instant) -> bool {
+    let answer = proxy.confirmed_query(Query::Usage, deadline).await;
+    // The directory of a scoped certificate may be missing.
+    matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
+}
+
+/// The label of this process's session, which `keelfs sessions` shows: the subcommand, and the program that `lock`
+/// runs. Other arguments may be secret.
 fn purpose() -> String {
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let subcommand = words.find(|word| !word.starts_with('-')).unwrap_or_default();

@@ -1,12 +1,13 @@
-//! `cluster.toml`: what `keelfs cluster` stores about a cluster, in the cluster's directory.
+//! The directory of a cluster that `keelfs cluster` runs, and the file `cluster.toml` in it, which lists the nodes with
+//! their ports and mount points. Each subcommand of `keelfs cluster` begins by loading that file.
 //!
 //! ```text
-//! DIR/cluster.toml   this file
+//! DIR/cluster.toml   the description of the cluster
 //! DIR/node-N/        data directory of node N
 //! DIR/node-N.log     log of node N
 //! DIR/node-N.pid     process of node N, only for users: the subcommands look in /proc
 //! DIR/mount-N.log    log of the mount beside node N
-//! DIR/keys/          with --tls: the authority, the keys of each node, and those of the mounts and subcommands
+//! DIR/keys/          with --tls: the CA, the certificate of each node, and that of the mounts and subcommands
 //! ```
 
 use crate::machine::console::shell_word;
@@ -26,12 +27,13 @@ use std::time::Duration;
 const FORMAT: u32 = 1;
 const FILE: &str = "cluster.toml";
 
+/// The content of `cluster.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
     format: u32,
     pub cluster: uuid::Uuid,
-    /// The nodes have keys, and accept only nodes and clients with keys.
+    /// The nodes have certificates, and accept only nodes and clients that have one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -40,15 +42,17 @@ pub struct ClusterConfig {
     pub nodes: Vec<NodeConfig>,
 }
 
+/// One node in `cluster.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
     pub id: NodeId,
     pub address: SocketAddr,
+    /// Where the node serves the cs733 protocol, if at all.
     pub cs733: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<SocketAddr>,
-    /// Absolute, once it is loaded. In the file, it may be relative to the cluster's directory.
+    /// The mount point. It is absolute once it is loaded. In the file, it may be relative to the cluster's directory.
     pub mount: Option<PathBuf>,
 }
 
@@ -72,7 +76,8 @@ impl ClusterDir {
     }
 
     pub fn load(dir: &Path) -> ExitResult<ClusterDir> {
-        let (file, shown) = (dir.join(FILE), dir.display());
+        let file = dir.join(FILE);
+        let shown = dir.display();
         if !file.exists() {
             return Err(ExitError::failed(format!("no cluster in {shown}: {FILE} does not exist. {}", advice(dir))));
         }
@@ -90,7 +95,7 @@ impl ClusterDir {
                 "cannot use {}: it has format {format}, this build reads {FORMAT}; use the build that wrote it",
                 file.display()
             ))),
-            // A typo must not cost the settings that only this file has, such as the option `ro`.
+            // Advise a correction first: a rewritten file would lack what only this file has, such as the option `ro`.
             Err(Unusable::Damaged(why)) if !ClusterDir::nodes_in(dir).is_empty() => Err(ExitError::failed(format!(
                 "cannot use {}: {why}. Correct the file, and repeat this command. Or rename the file: `keelfs cluster \
                  start --dir {}` then writes it again, without the places and options of the mounts",
@@ -182,17 +187,17 @@ impl ClusterDir {
         self.dir.join(format!("node-{node}.pid"))
     }
 
-    /// The directory of all keys of this cluster. It exists only with --tls.
+    /// The directory with the CA and all certificates of this cluster. It exists only with --tls.
     pub fn all_keys(&self) -> PathBuf {
         self.dir.join("keys")
     }
 
-    /// The directory of a node's keys; `None` without --tls.
+    /// The certificate directory of a node; `None` without --tls.
     pub fn node_keys(&self, node: NodeId) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join(format!("node-{node}")))
     }
 
-    /// The directory of the keys for mounts and subcommands; `None` without --tls.
+    /// The certificate directory for mounts and subcommands; `None` without --tls.
     pub fn client_directory(&self) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join("client"))
     }
@@ -206,37 +211,39 @@ impl ClusterDir {
         Remote::to(nodes, self.config.cluster, self.client_keys()?, timeout)
     }
 
-    /// Create the authority, and the keys of all nodes and of the clients.
+    /// With --tls, create the CA, and the certificates of all nodes and of the clients.
     pub fn make_keys(&self) -> ExitResult {
+        let Some(client) = self.client_directory() else { return Ok(()) };
         let authority = self.all_keys().join("authority");
-        let (Some(client), all) = (self.client_directory(), &self.config.nodes) else { return Ok(()) };
         create_authority(&authority)?;
         issue(&authority, &client, Role::Client)?;
-        let mut directories = all.iter().filter_map(|node| self.node_keys(node.id));
-        directories.try_for_each(|dir| Ok(issue(&authority, &dir, Role::Node)?))
+        for directory in self.config.nodes.iter().filter_map(|node| self.node_keys(node.id)) {
+            issue(&authority, &directory, Role::Node)?;
+        }
+        Ok(())
     }
 
     /// The selected nodes, in order and each once. `leader` stands for [`Which::Leader`].
     pub fn chosen(&self, which: &[Which], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
         let mut ids = Vec::new();
-        for arg in which {
-            match arg {
-                Which::All => ids.extend(self.nodes().map(|n| n.id)),
+        for selection in which {
+            match selection {
+                Which::All => ids.extend(self.nodes().map(|node| node.id)),
                 Which::Leader => ids.push(leader.ok_or_else(no_leader)?),
-                Which::Node(id) if self.config.nodes.iter().any(|n| n.id == *id) => ids.push(*id),
+                Which::Node(id) if self.config.nodes.iter().any(|node| node.id == *id) => ids.push(*id),
                 Which::Node(id) => return Err(ExitError::usage(self.no_such_node(*id))),
             }
         }
-        Ok(self.config.nodes.iter().filter(|n| ids.contains(&n.id)).collect())
+        Ok(self.config.nodes.iter().filter(|node| ids.contains(&node.id)).collect())
     }
 
     fn no_such_node(&self, id: NodeId) -> String {
-        let known: Vec<_> = self.config.nodes.iter().map(|n| n.id.to_string()).collect();
+        let known: Vec<_> = self.config.nodes.iter().map(|node| node.id.to_string()).collect();
         format!("there is no node {id} in {}: its nodes are {}", self.dir.display(), known.join(", "))
     }
 }
 
-/// The path as the table of mounts will show it. Its directories may not exist yet.
+/// Makes a mount point absolute, as the kernel's table of mounts will show it. Its directories may not exist yet.
 fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
     let mut path = dir.to_owned();
     for component in relative.components() {
@@ -268,6 +275,7 @@ fn advice(dir: &Path) -> String {
     }
 }
 
+/// Why `cluster.toml` cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Unusable {
     /// Written by a later build, in this format.
@@ -275,7 +283,7 @@ enum Unusable {
     Damaged(String),
 }
 
-/// Read first, because a later format may have other fields.
+/// The format of the file. It is parsed alone first, because a later format may have other fields.
 #[derive(Deserialize)]
 struct Format {
     format: u32,
@@ -292,8 +300,9 @@ fn parse(text: &[u8]) -> Result<ClusterConfig, Unusable> {
     if format != FORMAT {
         return Err(Unusable::Later(format));
     }
+
     let config: ClusterConfig = toml::from_str(text).map_err(with_line)?;
-    let mut ids: Vec<_> = config.nodes.iter().map(|n| n.id).collect();
+    let mut ids: Vec<_> = config.nodes.iter().map(|node| node.id).collect();
     ids.sort_unstable();
     ids.dedup();
     match (config.nodes.len(), ids.len()) {

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Fails if the address is in use, and names the process if /proc shows it. If it shows none, wait: the process may be
-/// ending.
+/// Fails if the address is in use, and names the process if /proc shows it. If /proc shows none, this waits, because
+/// the process may be ending. `option` is the flag with which the user can choose other ports.
 pub fn check_free(address: SocketAddr, option: &str) -> ExitResult {
     let until = Instant::now() + RELEASE_TIMEOUT;
     loop {
@@ -41,17 +41,20 @@ fn listener(port: u16) -> Option<String> {
     Some(format!("{} (pid {pid})", String::from_utf8_lossy(&name).trim()))
 }
 
+/// Whether the process has a descriptor for this socket.
 fn holds(pid: u32, socket: &str) -> bool {
     let Ok(handles) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     handles.flatten().any(|handle| fs::read_link(handle.path()).is_ok_and(|target| target.as_os_str() == socket))
 }
 
-/// The inode of the socket that listens on `port` (state 0A), from a table in the format of proc_pid_net(5).
+/// The inode of the socket that listens on `port`, from a table in the format of proc_pid_net(5).
 fn listening_inode(table: &str, port: u16) -> Option<u64> {
+    const LISTENING: &str = "0A";
     table.lines().skip(1).find_map(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();
-        let local = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
-        (local == port && *fields.get(3)? == "0A").then(|| fields.get(9)?.parse().ok()).flatten()
+        let [_, local_address, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+        let local_port = u16::from_str_radix(local_address.rsplit(':').next()?, 16).ok()?;
+        if local_port == port && state == LISTENING { inode.parse().ok() } else { None }
     })
 }
 

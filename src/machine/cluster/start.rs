@@ -1,4 +1,8 @@
 //! Creates a cluster, starts what is not running, and waits until it is ready.
+//!
+//! The nodes start first, and the mounts once the nodes know a leader. A start skips what runs already, so it can be
+//! repeated after a failure. The processes are detached, and log to files. So if one ends early, or the time runs out,
+//! the error quotes the end of its log.
 
 use super::directory::{ClusterConfig, ClusterDir, NodeConfig};
 use super::ports;
@@ -33,7 +37,8 @@ const FORBIDDEN_FILE_SYSTEM: &str = "mounting over filesystem type";
 
 /// The directory for a new cluster must be missing or empty.
 pub fn check_directory(dir: &Path) -> ExitResult {
-    match fs::read_dir(dir).map(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found")) {
+    let is_empty = fs::read_dir(dir).map(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found"));
+    match is_empty {
         Ok(true) => Ok(()),
         Ok(false) => Err(ExitError::failed(format!(
             "{} contains other files and no cluster: choose another directory with --dir",
@@ -48,28 +53,45 @@ pub fn check_directory(dir: &Path) -> ExitResult {
 pub fn create(dir: &Path, nodes: Vec<NodeConfig>, tls: bool) -> ExitResult<ClusterDir> {
     for node in &nodes {
         ports::check_free(node.address, "--base-port")?;
-        node.cs733.map_or(Ok(()), |address| ports::check_free(address, "--cs733-base-port"))?;
-        node.metrics.map_or(Ok(()), |address| ports::check_free(address, "--metrics-base-port"))?;
-        node.mount.as_deref().map_or(Ok(()), prepare_mount)?;
+        if let Some(address) = node.cs733 {
+            ports::check_free(address, "--cs733-base-port")?;
+        }
+        if let Some(address) = node.metrics {
+            ports::check_free(address, "--metrics-base-port")?;
+        }
+        if let Some(path) = &node.mount {
+            prepare_mount(path)?;
+        }
     }
+
     let dir = dir.canonicalize().context(|| format!("cannot open {}", dir.display()))?;
     let cluster = ClusterDir { dir, config: ClusterConfig::new(Uuid::new_v4(), nodes, tls) };
-    let members: BTreeMap<NodeId, NodeAddress> =
-        cluster.config.nodes.iter().map(|n| (n.id, n.address.into())).collect();
-    let created = init_all(&cluster, &members).and_then(|()| cluster.make_keys()).and_then(|()| cluster.save());
-    if created.is_err() {
+    if let Err(error) = create_files(&cluster) {
         // These directories are new, and no node has used them.
-        cluster.config.nodes.iter().for_each(|node| drop(fs::remove_dir_all(cluster.data(node.id))));
-        drop(fs::remove_dir_all(cluster.all_keys()));
+        for node in &cluster.config.nodes {
+            let _ = fs::remove_dir_all(cluster.data(node.id));
+        }
+        let _ = fs::remove_dir_all(cluster.all_keys());
+        return Err(error);
     }
-    created.map(|()| cluster)
+    Ok(cluster)
 }
 
-fn init_all(cluster: &ClusterDir, members: &BTreeMap<NodeId, NodeAddress>) -> ExitResult {
-    cluster.config.nodes.iter().try_for_each(|node| {
-        let (data, cluster, node) = (cluster.data(node.id), cluster.config.cluster, node.id);
-        DataDirectory::init(InitOptions { data, cluster, node, members: members.clone(), joins: false }).map(drop)
-    })
+/// Create the data directories, the certificates, and last cluster.toml.
+fn create_files(cluster: &ClusterDir) -> ExitResult {
+    let nodes = &cluster.config.nodes;
+    let members: BTreeMap<NodeId, NodeAddress> = nodes.iter().map(|node| (node.id, node.address.into())).collect();
+    for node in nodes {
+        DataDirectory::init(InitOptions {
+            data: cluster.data(node.id),
+            cluster: cluster.config.cluster,
+            node: node.id,
+            members: members.clone(),
+            joins: false,
+        })?;
+    }
+    cluster.make_keys()?;
+    cluster.save()
 }
 
 /// Change the mounts of an existing cluster. Fails if a mount that is to be dropped is still mounted.
@@ -84,14 +106,16 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
             )));
         }
     }
+
     // Check all new mount points before anything is saved, so that an error leaves the old settings.
     for node in &cluster.config.nodes {
         let Some(path) = wanted.get(&node.id).filter(|path| Some(*path) != node.mount.as_ref()) else { continue };
         check_mount_point(cluster, path)?;
         prepare_mount(path)?;
     }
+
     for node in &mut cluster.config.nodes {
-        // A mount that has failed leaves its directory closed.
+        // A mount that has failed leaves its directory closed to programs (see `mount::guard`).
         if let Some(path) = &node.mount {
             points::reopen(path);
         }
@@ -157,21 +181,30 @@ fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration)
     let dead: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
     for node in &dead {
         ports::check_free(node.address, "another --base-port in a new cluster")?;
-        node.cs733
-            .map_or(Ok(()), |address| ports::check_free(address, "another --cs733-base-port in a new cluster"))?;
+        if let Some(address) = node.cs733 {
+            ports::check_free(address, "another --cs733-base-port in a new cluster")?;
+        }
     }
+
     let deadline = Instant::now() + timeout;
-    let mut starting = dead.iter().map(|node| start_node(cluster, node)).collect::<ExitResult<Vec<_>>>()?;
-    wait_for(cluster, &mut starting, deadline, |reports| unready_nodes(nodes, reports))?;
+    let mut started_nodes = Vec::new();
+    for node in dead {
+        started_nodes.push(start_node(cluster, node)?);
+    }
+    wait_for(cluster, &mut started_nodes, deadline, |reports| unready_nodes(nodes, reports))?;
+
     let mounts = nodes.iter().filter_map(|node| Some((*node, node.mount.as_deref()?)));
     let missing: Vec<_> = mounts.filter(|(_, path)| !serves_mount(cluster, path)).collect();
-    let mut starting =
-        missing.iter().map(|(node, path)| start_mount(cluster, node, path)).collect::<ExitResult<Vec<_>>>()?;
-    wait_for(cluster, &mut starting, deadline, |reports| unready_mounts(cluster, nodes, reports))
+    let mut started_mounts = Vec::new();
+    for (node, path) in missing {
+        started_mounts.push(start_mount(cluster, node, path)?);
+    }
+    wait_for(cluster, &mut started_mounts, deadline, |reports| unready_mounts(cluster, nodes, reports))
         .map_err(|error| with_mount_advice(cluster, error))
 }
 
-/// The cluster keeps the places and options of its mounts, so a plain second start would fail in the same way.
+/// Add to the error of a mount a command that avoids it. The cluster keeps the paths and options of its mounts, so a
+/// plain second start would fail in the same way.
 fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
     if error.exit == Exit::Unavailable {
         return error;
@@ -193,7 +226,7 @@ fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
 }
 
 fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<Starting> {
-    let (data, log) = (cluster.data(node.id), cluster.log(node.id));
+    let data = cluster.data(node.id);
     let mut argv: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
     argv.push(data.as_os_str());
     let cs733 = node.cs733.map(|address| address.to_string());
@@ -208,7 +241,8 @@ fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<Starting> {
     if let Some(keys) = &keys {
         argv.extend([OsStr::new("--tls"), keys.as_os_str()]);
     }
-    let started = spawn(format!("node {}", node.id), argv, log)?;
+
+    let started = spawn(format!("node {}", node.id), argv, cluster.log(node.id))?;
     let pid_file = cluster.pid_file(node.id);
     fs::write(&pid_file, format!("{}\n", started.child.id()))
         .context(|| format!("cannot write {}", pid_file.display()))?;
@@ -242,7 +276,8 @@ fn length(log: &Path) -> u64 {
     fs::metadata(log).map_or(0, |found| found.len())
 }
 
-/// Wait until `unready` returns nothing. Fails if a started process ends, or at the deadline.
+/// Wait until `unready`, which describes what is still missing, returns nothing. Fails if a started process ends, or at
+/// the deadline.
 fn wait_for(
     cluster: &ClusterDir,
     starting: &mut [Starting],
@@ -251,7 +286,9 @@ fn wait_for(
 ) -> ExitResult {
     let mut progress = Progress::new();
     loop {
-        starting.iter_mut().try_for_each(check_running)?;
+        for process in starting.iter_mut() {
+            check_running(process)?;
+        }
         let waiting_for = unready(&report(cluster)?);
         if waiting_for.is_empty() {
             return Ok(());
@@ -267,17 +304,21 @@ fn wait_for(
 
 /// The nodes that are not ready, with the reason. If no majority of the nodes is running, they need not know a leader.
 fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
-    let led = leader(reports).is_some();
-    let unready = nodes.iter().filter_map(|node| {
-        let report = reports.iter().find(|report| report.id == node.id)?;
-        let what = match (report.responds(), led && report.leader.is_some()) {
-            (false, _) => "does not respond",
-            (true, false) if have_majority(reports) => "knows no leader",
-            _ => return None,
+    let has_leader = leader(reports).is_some();
+    let mut unready = Vec::new();
+    for node in nodes {
+        let Some(report) = reports.iter().find(|report| report.id == node.id) else { continue };
+        let knows_leader = has_leader && report.leader.is_some();
+        let what = if !report.responds() {
+            "does not respond"
+        } else if !knows_leader && have_majority(reports) {
+            "knows no leader"
+        } else {
+            continue;
         };
-        Some(format!("node {} {what}", node.id))
-    });
-    unready.collect()
+        unready.push(format!("node {} {what}", node.id));
+    }
+    unready
 }
 
 /// The mounts that do not respond. Without a majority none can, so none is waited for.
@@ -288,6 +329,7 @@ fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], reports: &[NodeRe
     unready.map(|path| format!("{} does not respond", path.display())).collect()
 }
 
+/// Whether more than half of the nodes have a process.
 fn have_majority(reports: &[NodeReport]) -> bool {
     reports.iter().filter(|report| report.pid.is_some()).count() > reports.len() / 2
 }
@@ -317,18 +359,19 @@ fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
 }
 
 /// Give the root directory of a new tree, which belongs to root, to the current user. Otherwise a user who is not root
-/// could not write to the mount of a cluster that he started.
+/// could not write to the mount of their own cluster.
 pub async fn take_root_directory(remote: &Remote) -> ExitResult {
-    let take = async |client: &Client| {
-        if client.metadata("/").await?.uid() != 0 {
-            return Ok(());
-        }
-        let Credentials { uid, gid } = own_credentials();
-        let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
-        let taken = client.run(Change::SetAttributes { ino: Ino::ROOT, changes }).await;
-        taken.map_err(|failure| ExitError::call("take over", "/", &failure))
-    };
-    remote.with_tree(take).await
+    remote.with_tree(chown_root).await
+}
+
+async fn chown_root(client: &Client) -> ExitResult {
+    if client.metadata("/").await?.uid() != 0 {
+        return Ok(());
+    }
+    let Credentials { uid, gid } = own_credentials();
+    let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
+    let taken = client.run(Change::SetAttributes { ino: Ino::ROOT, changes }).await;
+    taken.map_err(|failure| ExitError::call("take over", "/", &failure))
 }
 
 #[cfg(test)]

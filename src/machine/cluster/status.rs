@@ -1,4 +1,7 @@
-//! Finds the running processes and mounts of a cluster.
+//! Finds the running processes and mounts of a cluster that `keelfs cluster` has started.
+//!
+//! Each node reports on itself. But these nodes have not started the mounts, and know nothing of them. So the processes
+//! and the state of the mounts are looked up on this machine, and added to the reports.
 
 use super::directory::{ClusterDir, NodeConfig};
 use crate::machine::error::ExitResult;
@@ -13,6 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
+/// The time limit of the connection for a [`report`].
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to report the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The [`NodeReport::mount_failure`] of a dead mount.
@@ -21,9 +26,9 @@ pub const DEAD_MOUNT: &str = "its process has ended";
 /// The status of each node, with its process and its mount on this machine.
 pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
     let nodes: Vec<_> = cluster.nodes().collect();
-    let remote = cluster.remote(Duration::from_secs(5))?;
-    let mut reports =
-        block_on(async { Ok(gather(remote.client(), nodes.iter().map(|node| (node.id, node.address))).await) })?;
+    let remote = cluster.remote(REPORT_TIMEOUT)?;
+    let addresses = nodes.iter().map(|node| (node.id, node.address));
+    let mut reports = block_on(async { Ok(gather(remote.client(), addresses).await) })?;
     for (report, node) in reports.iter_mut().zip(nodes) {
         report.pid = server(cluster, node).map(|server| server.pid).or(report.pid);
         report.mount = node.mount.clone();
@@ -34,8 +39,8 @@ pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
 
 /// The nodes that joined the cluster later and are not in this directory.
 async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
-    let Some(one) = reports.iter().find(|report| report.responds()) else { return Vec::new() };
-    let members = remote.members_at(one.address, Instant::now() + MEMBERS_TIMEOUT).await;
+    let Some(responding) = reports.iter().find(|report| report.responds()) else { return Vec::new() };
+    let members = remote.members_at(responding.address, Instant::now() + MEMBERS_TIMEOUT).await;
     let others = members.into_iter().filter(|(node, _)| reports.iter().all(|report| report.id != *node));
     gather(remote.client(), others).await
 }
@@ -57,18 +62,19 @@ pub fn restart_advice(cluster: &ClusterDir, reports: &[NodeReport]) -> Option<St
     (!down.is_empty()).then(|| format!("to restart the nodes that are down, run: {restart}"))
 }
 
+/// The process of this node, if it runs.
 pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
     Daemon::find(&Service::Node(cluster.data(node.id)))
 }
 
-/// The state of the cluster, and whether a majority has confirmed a read. The nodes of a trial cluster do not know its
-/// mounts, so this machine adds what it sees of them.
+/// The state of any cluster, and whether a majority has confirmed a read. If `keelfs cluster` runs that cluster on this
+/// machine, its dead mounts are added.
 pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
     let (mut overview, has_majority) = remote.confirmed_overview().await?;
     let is_local = overview.nodes.iter().any(|node| node.report.address.ip().is_loopback());
-    if is_local && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster) {
-        for (id, path) in dead_mounts(&trial) {
-            overview.add_problem(dead_mount_problem(&trial, id, &path));
+    if is_local && let Some(cluster) = remote.cluster().await.ok().and_then(running_cluster) {
+        for (id, path) in dead_mounts(&cluster) {
+            overview.add_problem(dead_mount_problem(&cluster, id, &path));
             if let Some(node) = overview.nodes.iter_mut().find(|node| node.report.id == id) {
                 node.report.mount_failure = Some(DEAD_MOUNT.into());
             }
@@ -77,7 +83,7 @@ pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool
     Ok((overview, has_majority))
 }
 
-/// The mount points whose process was killed. No node mounts them again.
+/// The mount points whose process was killed, each with its node. No node mounts them again.
 pub fn dead_mounts(cluster: &ClusterDir) -> Vec<(NodeId, PathBuf)> {
     let mounts = cluster.nodes().filter_map(|node| Some((node.id, node.mount.clone()?)));
     mounts.filter(|(_, path)| is_dead_mount(cluster, path)).collect()

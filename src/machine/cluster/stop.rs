@@ -25,15 +25,22 @@ pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str
     for pid in children::end(&servers, STOP_TIMEOUT)? {
         show(&format!("process {pid} did not end within {} s and was killed", STOP_TIMEOUT.as_secs()))?;
     }
-    nodes.iter().try_for_each(|node| lock_data(cluster, node, STOP_TIMEOUT).map(drop))?;
-    nodes.iter().try_for_each(|node| remove_pid_file(cluster, node))?;
+    // A data directory that can be locked proves that no process of its node is left.
+    for node in nodes {
+        lock_data(cluster, node, STOP_TIMEOUT)?;
+    }
+    for node in nodes {
+        remove_if_there(&cluster.pid_file(node.id))?;
+    }
     Ok(servers.len())
 }
 
-/// Lock a node's data directory. If it stays locked, its process does not end, or is not recognised because it runs
-/// another program file under another name.
+/// Lock a node's data directory, and wait up to `limit` for that. If it stays locked, its process does not end, or is
+/// not recognised because it runs another program file under another name. `None`: the directory is missing, or cannot
+/// be locked although no process uses it.
 fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitResult<Option<DirectoryLock>> {
-    let (data, deadline) = (cluster.data(node.id), Instant::now() + limit);
+    let data = cluster.data(node.id);
+    let deadline = Instant::now() + limit;
     if !data.exists() {
         return Ok(None);
     }
@@ -55,15 +62,20 @@ fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitRe
     }
 }
 
-/// Unmount first, before the nodes end, so that programs do not see a mount without a cluster.
+/// Unmount all mounts, and end their processes. Call this before the nodes end, so that programs do not see a mount
+/// without a cluster.
 pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
     let paths: Vec<_> = cluster.config.nodes.iter().filter_map(|node| node.mount.as_deref()).collect();
-    paths.iter().try_for_each(|path| unmount(cluster, path))?;
+    for path in &paths {
+        unmount(cluster, path)?;
+    }
+
     // A mount's process closes its session and ends after unmounting. If programs still use the mount, end the process.
     let deadline = Instant::now() + MOUNT_TIMEOUT;
     for path in paths {
         let Some(server) = mount_server(cluster, path) else { continue };
-        if !server.wait_ended(deadline) {
+        let has_ended = server.wait_ended(deadline);
+        if !has_ended {
             children::end(&[server], MOUNT_TIMEOUT)?;
         }
     }
@@ -97,10 +109,6 @@ fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
     }
 }
 
-fn remove_pid_file(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult {
-    remove_if_there(&cluster.pid_file(node.id))
-}
-
 fn remove_if_there(file: &Path) -> ExitResult {
     match fs::remove_file(file) {
         Err(why) if why.kind() != std::io::ErrorKind::NotFound => {
@@ -120,6 +128,8 @@ pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
             mount.path.display()
         )));
     }
+
+    // The locks keep the nodes from starting while their files are deleted.
     let nodes = &cluster.config.nodes;
     let _locked = nodes.iter().map(|node| lock_data(cluster, node, Duration::ZERO)).collect::<ExitResult<Vec<_>>>()?;
     for node in nodes {
@@ -131,6 +141,7 @@ pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
         remove_if_there(&cluster.mount_log(node.id))?;
         remove_if_there(&cluster.pid_file(node.id))?;
     }
+
     if cluster.all_keys().exists() && cluster.config.tls {
         fs::remove_dir_all(cluster.all_keys()).context(|| format!("cannot delete {}", cluster.all_keys().display()))?;
     }

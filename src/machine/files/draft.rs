@@ -1,7 +1,12 @@
-//! The new file of an update by rename. It gets its content and the attributes of the old file while it has no name.
-//! Then it is linked beside the old file, and renamed on the condition `replace-if`.
+//! The *draft*: the new file with which `keelfs update --rename` replaces an old one.
 //!
-//! If this process dies in between, the mount or the cluster removes the draft: see `fs::commands::drafts`.
+//! 1. [`Draft::new`] writes a file without a name, and gives it the owner, mode and attributes of the old file. It also
+//!    sets the attribute `replace-if` to the version of the old file.
+//! 2. [`Draft::link`] gives the draft a temporary name beside the old file.
+//! 3. [`Draft::rename`] renames the draft over the old file. That fails with `EBUSY` if the old file has changed.
+//!
+//! Every step reports a change of the old file as `EBUSY`, upon which the update tries again. If this process dies
+//! between the steps, the mount or the cluster removes the draft: see `fs::commands::drafts`.
 
 use super::{attribute, directory_of};
 use crate::fs::Name;
@@ -18,23 +23,25 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-/// The old and the new content are in this process's memory.
+/// The largest content. There is a limit because the old and the new content are in this process's memory.
 pub const CONTENT_BYTES_MAX: usize = 1 << 30;
-/// The old file is compared again after so much content.
+/// While the draft is written, the old file is checked for changes after each part of this size.
 const PART_BYTES: usize = 4 << 20;
-/// As in Linux.
+/// How many symbolic links are followed, as in Linux.
 const LINKS_MAX: usize = 40;
 
+/// A new file that is ready to replace the old one. If it is dropped before the rename, it is removed.
 pub struct Draft {
     file: File,
+    /// The path of the old file, after symbolic links.
     target: PathBuf,
-    /// The attribute that gives the draft its expiry, and the value. `None`: it must not expire.
+    /// The attribute that gives the draft its expiry, and the value. `None`: the draft must not expire.
     expiry: Option<(&'static str, String)>,
-    /// From the link until the rename.
+    /// The temporary name, from the link until the rename.
     name: Option<PathBuf>,
 }
 
-/// Of the attribute `info`.
+/// The fields of the attribute `keelfs.info` that a draft needs.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Info {
@@ -47,45 +54,50 @@ struct Info {
 }
 
 impl Draft {
-    /// `old` is the file at `path`, and had this version. `ttl_ns`: `None` keeps the expiry.
+    /// Writes the draft. `old` is the file at `path`, and had this version. `ttl_ns`: `None` keeps the expiry.
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
-        let links =
-            std::iter::successors(Some(path.to_owned()), |link| Some(link.with_file_name(link.read_link().ok()?)));
-        let target = links.take(LINKS_MAX + 1).last().unwrap_or_default();
+        let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
         // This also sends the queue of write-behind. The rename fails if the old file changes in any way after that.
         set(&file, "keelfs.replace-if", &version.to_string())?;
+
         let info = info_of(old)?;
         let metadata = old.metadata()?;
         if info.version != version || metadata.nlink() == 0 {
             return Err(Errno::BUSY.into());
         }
         if metadata.nlink() > 1 {
-            return Err(must_stay("its other hard links would keep the old content"));
+            return Err(cannot_rename("its other hard links would keep the old content"));
         }
-        if info.ephemeral.is_some() || (info.expires_inside && !info.locks.is_empty()) {
-            return Err(must_stay("its lifetime depends on a session or a lock, which a new file would not have"));
+        let is_kept_by_lock = info.expires_inside && !info.locks.is_empty();
+        if info.ephemeral.is_some() || is_kept_by_lock {
+            return Err(cannot_rename("its lifetime depends on a session or a lock, which a new file would not have"));
         }
+
         copy_attributes(old, &metadata, &file)?;
-        let scope = if info.expires_inside { " inside" } else { "" };
+        let suffix = if info.expires_inside { " inside" } else { "" };
         let expiry = match ttl_ns {
-            Some(ns) => (ns > 0).then(|| ("keelfs.ttl", format!("{ns}ns"))),
-            None => info.expires.map(|seconds| ("keelfs.expires", format!("{seconds}{scope}"))),
+            Some(0) => None,
+            Some(ns) => Some(("keelfs.ttl", format!("{ns}ns"))),
+            None => info.expires.map(|seconds| ("keelfs.expires", format!("{seconds}{suffix}"))),
         };
         Ok(Draft { file, target, expiry, name: None })
     }
 
-    /// The expiry comes after the name, with which the draft may get that of its directory.
+    /// Gives the draft its temporary name, and then its expiry. With the name, the draft may inherit an expiry from its
+    /// directory, which must be replaced or removed.
     pub fn link(&mut self) -> io::Result<()> {
         let name = self.target.with_file_name(format!("{}{}", Name::DRAFT, uuid::Uuid::new_v4().simple()));
-        linkat(CWD, link_to(&self.file), CWD, &*self.name.insert(name), AtFlags::SYMLINK_FOLLOW)?;
+        let name = self.name.insert(name);
+        linkat(CWD, link_to(&self.file), CWD, &*name, AtFlags::SYMLINK_FOLLOW)?;
         match &self.expiry {
-            Some((name, value)) => set(&self.file, name, value),
+            Some((attribute, value)) => set(&self.file, attribute, value),
             None if attribute(&self.file, "keelfs.ttl").is_err_and(|why| is_no_attribute(&why)) => Ok(()),
             None => set(&self.file, "keelfs.ttl", "0"),
         }
     }
 
+    /// Replaces the old file, unless it has changed.
     pub fn rename(&mut self) -> io::Result<()> {
         std::fs::rename(self.name.as_ref().ok_or(ErrorKind::NotFound)?, &self.target)?;
         self.name = None;
@@ -101,7 +113,18 @@ impl Drop for Draft {
     }
 }
 
-/// A scoped certificate may not read `info`. The other attributes suffice for a permanent file.
+/// The path after following the symbolic links at its end.
+fn follow_links(path: &Path) -> PathBuf {
+    let mut target = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(next) = target.read_link() else { break };
+        target = target.with_file_name(next);
+    }
+    target
+}
+
+/// Reads `keelfs.info`. A scoped certificate may not read that attribute. Then other attributes are used, which suffice
+/// only for a permanent file.
 fn info_of(file: &File) -> io::Result<Info> {
     match attribute(file, "keelfs.info") {
         Err(why) if why.kind() == ErrorKind::PermissionDenied => {}
@@ -111,23 +134,24 @@ fn info_of(file: &File) -> io::Result<Info> {
         match attribute(file, name) {
             Err(why) if is_no_attribute(&why) => {}
             Err(why) => return Err(why),
-            Ok(_) => return Err(must_stay("a scoped certificate cannot give its lifetime to a new file")),
+            Ok(_) => return Err(cannot_rename("a scoped certificate cannot give its lifetime to a new file")),
         }
     }
     Ok(Info { version: super::version(file)?, ..Info::default() })
 }
 
-/// The result is open only for reading, because nobody could run the new file while it is open for writing.
+/// Writes the content to a new file without a name, in the directory of `target`. The result is open only for reading,
+/// because nobody could run the new file while it is open for writing.
 fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::Result<File> {
     let directory = rustix::fs::open(directory_of(target), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into();
     if mount_id(&directory) != mount_id(old) {
-        return Err(must_stay("it is a mount point"));
+        return Err(cannot_rename("it is a mount point"));
     }
     check_unchanged(old, version)?;
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mode = Mode::from(old.metadata()?.mode() & 0o777 | 0o600);
     let mut file = match rustix::fs::openat(&directory, ".", flags, mode) {
-        Err(Errno::ACCESS) => return Err(must_stay("you may not create a file in its directory")),
+        Err(Errno::ACCESS) => return Err(cannot_rename("you may not create a file in its directory")),
         opened => File::from(opened?),
     };
     for part in content.chunks(PART_BYTES) {
@@ -135,41 +159,55 @@ fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::
         file.write_all(part)?;
     }
     File::open(link_to(&file)).map_err(|why| match why.kind() {
-        ErrorKind::NotFound => must_stay("a rename needs /proc"),
+        ErrorKind::NotFound => cannot_rename("a rename needs /proc"),
         _ => why,
     })
 }
 
-/// Each step of a draft is stored on all nodes, so a try that is lost ends early. A replaced file keeps its version.
+/// Fails with `EBUSY` if the old file has changed. All nodes store each part of a draft, so an attempt that cannot
+/// succeed should end early. A file that was replaced keeps its version, but has no name any more.
 fn check_unchanged(old: &File, version: u64) -> io::Result<()> {
-    if super::version(old)? == version && old.metadata()?.nlink() > 0 { Ok(()) } else { Err(Errno::BUSY.into()) }
+    let is_unchanged = super::version(old)? == version && old.metadata()?.nlink() > 0;
+    if is_unchanged { Ok(()) } else { Err(Errno::BUSY.into()) }
 }
 
-/// The owner comes first, because its change removes capabilities and the set-user-ID bit.
+/// Gives the new file the owner, the extended attributes and the mode of the old one, whose metadata is `wanted`.
 fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> {
-    let kept = |what: &str, result: io::Result<()>| match result {
-        Err(why) if matches!(why.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) => {
-            Err(must_stay(&format!("cannot give its {what} to a new file: {}", plain(&why))))
-        }
-        result => result,
-    };
+    // The owner comes first, because its change removes capabilities and the set-user-ID bit.
     let created = new.metadata()?;
     if (created.uid(), created.gid()) != (wanted.uid(), wanted.gid()) {
-        kept("owner and group", fchown(new, Some(wanted.uid()), Some(wanted.gid())))?;
+        explain_refusal("owner and group", fchown(new, Some(wanted.uid()), Some(wanted.gid())))?;
     }
-    let (saved, inherited) = (attributes(old)?, attributes(new)?);
+
+    // The new file may have inherited an ACL from its directory.
+    let saved = attributes(old)?;
+    let inherited = attributes(new)?;
     for name in inherited.keys().filter(|name| !saved.contains_key(*name)) {
-        kept("ACL", fremovexattr(new, &name[..]).map_err(io::Error::from))?;
+        explain_refusal("ACL", fremovexattr(new, &name[..]).map_err(io::Error::from))?;
     }
     for (name, value) in saved.iter().filter(|(name, value)| inherited.get(*name) != Some(value)) {
         let copied = fsetxattr(new, &name[..], value, XattrFlags::empty());
-        kept(&format!("attribute {}", printable(name)), copied.map_err(io::Error::from))?;
+        explain_refusal(&format!("attribute {}", printable(name)), copied.map_err(io::Error::from))?;
     }
+
     if new.metadata()?.mode() != wanted.mode() {
-        kept("mode", new.set_permissions(wanted.permissions()))?;
+        explain_refusal("mode", new.set_permissions(wanted.permissions()))?;
     }
-    // The kernel silently drops the set-group-ID bit of a foreign group.
-    kept("mode", if new.metadata()?.mode() == wanted.mode() { Ok(()) } else { Err(Errno::PERM.into()) })
+    // The kernel silently drops the set-group-ID bit of a foreign group, so check the result.
+    if new.metadata()?.mode() != wanted.mode() {
+        return explain_refusal("mode", Err(Errno::PERM.into()));
+    }
+    Ok(())
+}
+
+/// If the caller may not copy a property of the old file, turns that error into advice. `what` names the property.
+fn explain_refusal(what: &str, result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(why) if matches!(why.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) => {
+            Err(cannot_rename(&format!("cannot give its {what} to a new file: {}", plain(&why))))
+        }
+        result => result,
+    }
 }
 
 /// The stored extended attributes, with the ACL.
@@ -177,12 +215,16 @@ fn attributes(file: &File) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut list = vec![0; XATTR_LIST_BYTES_MAX];
     let length = flistxattr(file, &mut list[..])?;
     let names = list[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty());
-    let read = |name: &[u8]| match attribute(file, name) {
-        // Another program has just removed it.
-        Err(why) if is_no_attribute(&why) => Err(Errno::BUSY.into()),
-        value => Ok((name.to_vec(), value?)),
-    };
-    names.map(read).collect()
+    let mut all = BTreeMap::new();
+    for name in names {
+        let value = match attribute(file, name) {
+            // Another program has just removed the attribute, which counts as a change of the file.
+            Err(why) if is_no_attribute(&why) => return Err(Errno::BUSY.into()),
+            value => value?,
+        };
+        all.insert(name.to_vec(), value);
+    }
+    Ok(all)
 }
 
 fn is_no_attribute(why: &io::Error) -> bool {
@@ -193,6 +235,7 @@ fn set(file: &File, name: &str, value: &str) -> io::Result<()> {
     Ok(fsetxattr(file, name, value.as_bytes(), XattrFlags::empty())?)
 }
 
-fn must_stay(why: &str) -> io::Error {
+/// The error for a file that a new file cannot replace.
+fn cannot_rename(why: &str) -> io::Error {
     io::Error::other(format!("{why}; update it without --rename"))
 }

@@ -1,4 +1,5 @@
-//! Runs a command as a filter, from the old content of a file to the new one.
+//! Runs the command of `keelfs update` as a filter: it gets the old content of a file on standard input, and prints the
+//! new content. This also records how the command has behaved, so that `refusals` can recognize one that is no filter.
 
 use crate::limits::STAGED_CONTENT_BYTES_MAX;
 use crate::text::{plain, printable, size};
@@ -16,14 +17,17 @@ use std::time::UNIX_EPOCH;
 /// What a successful command has done.
 pub struct Filtered {
     pub output: Vec<u8>,
+    /// Whether the command has read its standard input.
     pub has_read: bool,
     /// What the command and its children have written besides the output. 0 if the kernel does not count it.
     pub other_bytes: u64,
 }
 
+/// Runs the command `words`. Fails unless it exits with 0, and prints at most `bytes_max` bytes.
 pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Filtered> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
+
     let mut input = in_memory(input)?;
     let written_before = bytes_written();
     let mut child = start(Command::new(program).args(arguments), input.try_clone()?)
@@ -34,7 +38,8 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     }
     let status = child.wait()?;
     let output = output?;
-    // A command that opens /dev/stdin, or maps its input, does not move the position.
+
+    // A command that opens /dev/stdin, or maps its input, does not move the position, but changes the access time.
     let has_read = input.stream_position()? > 0 || input.metadata()?.accessed()? != UNIX_EPOCH;
     let other_bytes = bytes_written().saturating_sub(written_before + output.len() as u64);
     match (status.code(), status.signal()) {
@@ -44,7 +49,7 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     }
 }
 
-/// By this process, and by the children that it has waited for.
+/// How many bytes this process has written, together with the children that it has waited for.
 fn bytes_written() -> u64 {
     let counts = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     counts.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
@@ -58,6 +63,7 @@ pub fn read_content(source: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> 
     Ok(content)
 }
 
+/// Fails, with advice, if a content is larger than `bytes_max`.
 pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
     if bytes <= bytes_max as u64 {
         return Ok(());
@@ -67,7 +73,8 @@ pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
     Err(io::Error::other(format!("its content is limited to {limit}; for a larger file, use {remedy}")))
 }
 
-/// The input is a file in memory. A pipe would need a second thread, and a command that reads all of it.
+/// Puts the input into a file in memory, whose access time is 0. A pipe would need a second thread, and a command that
+/// reads all of its input.
 fn in_memory(input: &[u8]) -> io::Result<File> {
     let file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all_at(input, 0)?;

@@ -1,6 +1,12 @@
-//! Work on files through a mount, as any program could do it: with the caller's permissions, and without keys.
+//! Work on files through a mount, as any program could do it: with the caller's permissions, and without a certificate.
 //!
-//! Attributes are named by their alias `keelfs.*`. Other file systems refuse it, but would store `user.keelfs.*`.
+//! Two subcommands work this way: `keelfs sync`, and `keelfs update`, which the other modules here serve. For example,
+//! `keelfs update FILE -- sed s/a/b/` reads the file and its version, runs `sed` (`filter`), checks that the command
+//! has acted as a filter (`refusals`, `unread`), and stores the output if the version is still the same (`swap`,
+//! `draft`).
+//!
+//! Nothing here may seem to succeed on another file system. So attributes are named by their alias `keelfs.*`, which
+//! other file systems refuse, while they would store `user.keelfs.*`.
 
 mod draft;
 mod filter;
@@ -21,7 +27,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Does not wait for the other end of a FIFO.
+/// Opens a file, without waiting for the other end if it is a FIFO.
 fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options.custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
 }
@@ -35,10 +41,12 @@ fn is_outside_mounts(path: &Path) -> bool {
     matches!(MountedPath::find(path, HINT_TIME), Ok(None))
 }
 
-/// The user may have given a path of the tree.
+/// The error for a path that is not on a keelfs mount. The user may have given a path of the tree, so the error
+/// suggests the local path for that, if there is one.
 fn not_on_keelfs(path: &Path) -> io::Error {
     let text = path.as_os_str().as_bytes();
-    let local = TreePath::new(text.strip_prefix(b":").unwrap_or(text)).ok().and_then(|path| local_path(&path));
+    let in_tree = TreePath::new(text.strip_prefix(b":").unwrap_or(text)).ok();
+    let local = in_tree.and_then(|in_tree| local_path(&in_tree));
     io::Error::other(match local {
         Some(local) => format!("it is not on a keelfs mount; did you mean {}?", shell_word(&local)),
         None => {

@@ -1,4 +1,8 @@
-//! The two halves of a compare-and-swap: preparing it changes nothing, and one last step makes it.
+//! The compare-and-swap that stores the new content of an update.
+//!
+//! It has two halves. The preparation may take long, but changes nothing that others see: for example, it stages a
+//! large content in parts. Then one last step makes the change, and fails if the file has changed since it was read.
+//! So the update needs to block signals only for that step.
 
 use super::draft::Draft;
 use crate::fs::LogIndex;
@@ -10,14 +14,15 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// The content in one attribute, in bytes. The rest is for its first line.
+/// How much content fits into the value of one attribute. The rest of the value is for its first line.
 const PART_BYTES: usize = XATTR_VALUE_BYTES_MAX - 128;
 
-/// The last step of a swap.
+/// The last step of a prepared compare-and-swap.
 pub enum Swap {
     /// Set this attribute. The step goes by path, so it fails if another file has taken the name.
     Attribute { name: &'static str, value: Vec<u8> },
-    /// Give this file its first name. With the name, it may get the expiry of its directory.
+    /// Give this new file its first name. With the name, the file may inherit the expiry of its directory, which is
+    /// removed again if `is_permanent`.
     Link { file: File, is_permanent: bool },
     /// Rename this file over the old one.
     Rename(Draft),
@@ -33,6 +38,8 @@ impl Swap {
         if content.len() <= PART_BYTES {
             return Ok(Swap::Attribute { name: "keelfs.cas", value: with_line(&condition, content) });
         }
+
+        // A larger content is staged in parts, under a random id. The last step names that id.
         let id = uuid::Uuid::new_v4().simple();
         for (number, part) in content.chunks(PART_BYTES).enumerate() {
             let value = with_line(&format!("{id} {}", number * PART_BYTES), part);
@@ -49,20 +56,24 @@ impl Swap {
             fsetxattr(&file, "keelfs.ttl", value.as_bytes(), XattrFlags::empty()).map_err(of_older_mount)?;
         }
         file.write_all(content)?;
-        // With write-behind, a lost write is then reported while the outcome is still certain.
+        // With write-behind, this reports a lost write now, while it is certain that the update was not made.
         file.sync_all()?;
         Ok(Swap::Link { file, is_permanent: ttl_ns == Some(0) })
     }
 
+    /// Makes the change to the file at `path`.
     pub fn make(&mut self, path: &Path) -> io::Result<()> {
         match self {
             Swap::Rename(draft) => draft.rename(),
             Swap::Attribute { name, value } => Ok(setxattr(path, *name, value, XattrFlags::empty())?),
             Swap::Link { file, is_permanent } => {
                 linkat(CWD, link_to(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
-                // The link may be made, so no later error must pass for a refusal.
-                if *is_permanent && fgetxattr(&*file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA) {
-                    fsetxattr(&*file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;
+                // The file exists now. So later errors are wrapped: by their errno, they could pass for a refusal.
+                if *is_permanent {
+                    let may_expire = fgetxattr(&*file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA);
+                    if may_expire {
+                        fsetxattr(&*file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;
+                    }
                 }
                 file.sync_all().map_err(io::Error::other)
             }
@@ -74,7 +85,8 @@ fn with_line(line: &str, bytes: &[u8]) -> Vec<u8> {
     [line.as_bytes(), b"\n", bytes].concat()
 }
 
-/// A mount of an earlier release knows neither `stage`, nor an expiry of a file without a name.
+/// Turns the errors of a mount of an earlier release into `EOPNOTSUPP`. Such a mount knows neither `stage`, nor an
+/// expiry of a file without a name.
 fn of_older_mount(errno: Errno) -> io::Error {
     match errno.raw_os_error() {
         libc::EINVAL | libc::ESTALE => io::Error::from_raw_os_error(libc::EOPNOTSUPP),

@@ -1,4 +1,5 @@
-//! `fsync` for scripts. Not every sync(1) calls it, and sync(2) does not reach a FUSE file system.
+//! `keelfs sync`, which gives scripts a reliable `fsync`. Not every sync(1) calls `fsync`, and sync(2) does not reach a
+//! FUSE file system.
 
 use super::{check_on_keelfs, is_outside_mounts, not_on_keelfs, open};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
@@ -11,13 +12,9 @@ use std::path::Path;
 /// Make all earlier changes of the path's mount durable.
 pub fn sync(path: &Path) -> ExitResult {
     let action = format!("cannot sync {}", printable(path.as_os_str().as_bytes()));
-    let failed = |why: io::Error| {
-        if why.kind() == io::ErrorKind::NotFound && is_outside_mounts(path) {
-            return ExitError::failed(format!("{action}: {}", not_on_keelfs(path)));
-        }
-        let (exit, advice) = advice(&why);
-        ExitError::new(exit, format!("{action}: {}; {advice}", plain(&why)))
-    };
+    let failed = |why| explain(why, path, &action);
+
+    // The user may be allowed to write the file, but not to read it. If both fail, the first error counts.
     let opened = open(path, File::options().read(true));
     let file = opened.or_else(|why| open(path, File::options().write(true)).or(Err(why))).map_err(failed)?;
     // If nothing is mounted, the caller's files have gone to the local disk.
@@ -25,6 +22,16 @@ pub fn sync(path: &Path) -> ExitResult {
     file.sync_all().map_err(failed)
 }
 
+/// The error for a path that could not be opened or synced. `action` begins the message.
+fn explain(why: io::Error, path: &Path, action: &str) -> ExitError {
+    if why.kind() == io::ErrorKind::NotFound && is_outside_mounts(path) {
+        return ExitError::failed(format!("{action}: {}", not_on_keelfs(path)));
+    }
+    let (exit, advice) = advice(&why);
+    ExitError::new(exit, format!("{action}: {}; {advice}", plain(&why)))
+}
+
+/// The exit code and the advice for a failed sync.
 fn advice(why: &io::Error) -> (Exit, &'static str) {
     let may_be_lost = "changes may be lost, so keep their originals, and see `keelfs status`";
     match why.raw_os_error() {

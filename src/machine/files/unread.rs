@@ -1,5 +1,8 @@
-//! A command has not read its input, and its output would replace a content. That is right for `echo new`, but the
-//! output of `ruff format FILE` is only a message. Only the user knows, so a person is asked, and a script is warned.
+//! Handles an update whose command has not read its input, although the file has a content.
+//!
+//! Replacing the content is right for `echo new`. But the output of `ruff format FILE` is only a message, and would
+//! destroy the file. Only the user knows which case it is. So a person who has typed the command is asked, and a script
+//! gets a warning.
 
 use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
@@ -17,15 +20,17 @@ pub const FILTER_ADVICE: &str = "The command must be a filter, which reads stand
     such as `sed s/a/b/` or `sed d`. Many programs need `-` in place of the file's name, as in `ruff format -`";
 const FLAG_ADVICE: &str = "if the output is meant to be the content, add --ignore-input";
 
-/// Asks a question on standard error. `None`: standard input is not a terminal.
+/// Asks a question on standard error, and returns whether the answer is yes. `None`: standard input is not a terminal.
 pub type Ask = fn(&str) -> ExitResult<Option<bool>>;
 
-/// What the user has been told during the tries of one update.
+/// What the user has been told and asked during the attempts of one update.
 pub struct Unread {
+    /// The path of the file, for messages.
     file: String,
     ask: Ask,
+    /// Whether a person has typed the command in a shell, and so can be asked.
     pub is_typed: bool,
-    /// For answers.
+    /// How long the update has waited for answers.
     pub waited: Duration,
     /// The description of the latest output that the person has accepted.
     accepted: Option<String>,
@@ -49,8 +54,8 @@ impl Unread {
         self.has_warned = true;
     }
 
-    /// A yes holds for what was shown. So a later try asks again only if its output looks different. The error says why
-    /// the output is not taken.
+    /// Asks whether the output may replace the content. A yes holds for what was shown, so a later attempt asks again
+    /// only if its output looks different. The error says why the output is not taken.
     pub fn confirm(&mut self, output: &[u8]) -> Result<(), String> {
         let shown = describe(output);
         let event = match &self.accepted {
@@ -60,7 +65,7 @@ impl Unread {
         };
         let question = format!("{event}. {shown}Replace the content of {} with this output?", self.file);
         let began = Instant::now();
-        // Nobody would see a question in a file.
+        // If standard error is redirected, nobody would see the question.
         let answer = if stderr().is_terminal() { (self.ask)(&question) } else { Ok(None) };
         self.waited += began.elapsed();
         let why = match answer.map_err(|error| error.message)? {
@@ -75,7 +80,7 @@ impl Unread {
     }
 }
 
-/// The size and the first lines, without control characters.
+/// Describes an output for the question: its size and its first lines, without control characters.
 fn describe(output: &[u8]) -> String {
     let mut text = format!("Its output ({}) begins:\n", size(output.len() as u64));
     let lines = output.strip_suffix(b"\n").unwrap_or(output).split(|byte| *byte == b'\n');
@@ -87,8 +92,10 @@ fn describe(output: &[u8]) -> String {
     text
 }
 
-/// A shell with job control gives a typed command a process group of its own, and the terminal. The commands of a script
-/// share the script's group. The leader of a session has no shell above it, as with `docker run -t`.
+/// Whether a person has typed this command. `None`: `/proc` does not say.
+///
+/// A shell with job control gives a typed command a process group of its own, and the terminal. The commands of a
+/// script share the script's group. The leader of a process session has no shell above it, as with `docker run -t`.
 fn is_typed() -> Option<bool> {
     // Programs that change the user, and the init programs of containers.
     const WRAPPERS: [&str; 7] = ["sudo", "su", "runuser", "tini", "docker-init", "podman-init", "catatonit"];
@@ -97,7 +104,10 @@ fn is_typed() -> Option<bool> {
         let parent = Stat::from_file(format!("/proc/{}/stat", command.ppid)).ok()?;
         // These programs may give their command a new group and terminal, even in a script. So their own group decides.
         if !WRAPPERS.contains(&parent.comm.as_str()) {
-            return Some(command.pgrp == command.pid && command.tpgid == command.pid && command.session != command.pid);
+            let leads_group = command.pgrp == command.pid;
+            let has_terminal = command.tpgid == command.pid;
+            let leads_session = command.session == command.pid;
+            return Some(leads_group && has_terminal && !leads_session);
         }
         command = parent;
     }

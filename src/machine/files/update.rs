@@ -1,7 +1,11 @@
 //! Updates a file with a filter: read, run the command, compare and swap, and repeat after a conflict.
 //!
-//! Only the last step of a try changes anything, and signals are blocked during that step. So if a signal ends this
-//! process, keelfs has not changed the file.
+//! For example, two machines run `keelfs update` on one file, and both read version 41. The first swap succeeds. The
+//! second fails with `EBUSY`, so that process pauses for a random time, reads the new content, and runs its command
+//! again. No update is lost, and no lock is needed.
+//!
+//! Only the last step of an attempt changes anything, and signals are blocked during that step. So if a signal ends
+//! this process, keelfs has not changed the file.
 
 use super::draft::{self, Draft};
 use super::filter::Filtered;
@@ -24,18 +28,20 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The longest pause grows with each try, up to so many times the duration of a try. It never exceeds [`PAUSE_MAX`].
+/// The longest pause grows with each attempt, up to this multiple of an attempt's duration.
 const PAUSE_TRIES_MAX: u32 = 8;
+/// No pause is longer than this.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Drafts that collide are stored in vain, so a pause may be longer by so many times the duration of a draft.
+/// A draft that meets a conflict was stored in vain. So the longest pause grows by this multiple of a draft's duration.
 const DRAFT_WEIGHT: u32 = 2;
-/// Before the umask, as for a shell's `>`.
+/// The mode of a new file before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
 const EDIT_ADVICE: &str =
     "If the command has edited the file itself, that edit stays; run such commands under `flock` instead";
 const NO_INPUT_RESULT: &str =
     "is empty; a program such as jq prints nothing for an empty input, so give the file a first content, such as {}";
 
+/// One run of `keelfs update`.
 pub struct Update {
     pub path: PathBuf,
     pub command: Vec<OsString>,
@@ -43,23 +49,26 @@ pub struct Update {
     pub ttl_ns: Option<u64>,
     /// A missing file counts as empty.
     pub may_create: bool,
-    /// The name gets a new inode.
+    /// A new file replaces the old one by a rename, so the name gets a new inode.
     pub renames: bool,
-    /// No try begins after this time. The wait for an answer does not count.
+    /// No attempt begins after this time. The wait for an answer of the user does not count.
     pub timeout: Duration,
     /// The command need not read its input.
     pub ignores_input: bool,
     pub ask: Ask,
 }
 
-/// Why a try has not succeeded.
+/// Why an attempt has not succeeded. Only the first two variants lead to another attempt.
 enum Miss {
+    /// The file has changed since it was read.
     Conflict,
     /// The mount has no memory for a large content just now.
-    Crowded,
-    /// Why the command's output is not taken.
+    NoMemory,
+    /// The command has not acted as a filter, for this reason, so its output is not taken.
     NoFilter(String),
+    /// An error after which keelfs has certainly not changed the file.
     Unchanged(io::Error),
+    /// An error after which the update may or may not have been made.
     Unknown(io::Error),
 }
 
@@ -73,7 +82,8 @@ impl From<io::Error> for Miss {
 }
 
 impl Update {
-    /// Returns the number of tries. Signals stay blocked, unless the file is certainly unchanged.
+    /// Makes the update, and returns the number of attempts. Signals stay blocked afterwards, unless the file is
+    /// certainly unchanged.
     pub fn run(&self) -> ExitResult<u32> {
         let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
         let mut unread = Unread::new(&self.path, self.ask);
@@ -92,7 +102,7 @@ impl Update {
                     let who = if refusals.may_have_edited() { "the command itself or others" } else { "others" };
                     (Exit::VersionMismatch, format!("{who} have changed it during each of {tries} tries"))
                 }
-                Err(Miss::Crowded) => {
+                Err(Miss::NoMemory) => {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
                 }
                 Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
@@ -101,17 +111,19 @@ impl Update {
                 }
                 Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
             };
+
             let left = self.timeout.saturating_sub(elapsed(&unread));
             if left.is_zero() {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
             let try_time = elapsed(&unread).saturating_sub(try_began);
-            // A try that was lost early does not show how long a draft takes.
+            // An attempt that met its conflict early does not show how long a draft takes, so keep the maximum.
             draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
             std::thread::sleep(random_pause(try_time, tries, draft_time).min(left));
         }
     }
 
+    /// Does all of an attempt but its last step. Sets `draft_began` if the attempt begins to write a draft.
     fn prepare(
         &self,
         refusals: &mut Refusals,
@@ -127,19 +139,15 @@ impl Update {
         }
         check_on_keelfs(&file, &self.path)?;
         let expected = version(&file)?;
-        // The command should not run in vain. A file that has just been removed is noticed by the swap.
-        match accessat(CWD, &self.path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from) {
-            Err(why) if matches!(why.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied) => {
-                return Err(why.into());
-            }
-            _ => {}
-        }
+        self.check_writable()?;
+
         filter::check_size(file.metadata()?.len(), self.bytes_max())?;
         let old = filter::read_content(&file, self.bytes_max())?;
-        // The command must not fail on parts of two versions.
+        // The file may have changed during the read. The command must not fail on parts of two versions.
         if version(&file)? != expected {
             return Err(Miss::Conflict);
         }
+
         let Filtered { output: new, has_read, .. } = self.filter(&old, refusals)?;
         let is_doubtful = !has_read && !old.is_empty() && !self.ignores_input;
         if is_doubtful && unread.is_typed {
@@ -150,36 +158,52 @@ impl Update {
         } else if is_doubtful {
             unread.warn_once();
         }
+
         if self.renames {
             *draft_began = Some(Instant::now());
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
-            Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::Crowded),
+            Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::NoMemory),
             prepared => Ok(prepared?),
         }
     }
 
-    /// `None` unless the file still has this version. The next try finds out what has happened instead.
+    /// Fails if the caller may not write the file, so that the command does not run in vain. Other errors are left to
+    /// the swap, such as that for a file that has just been removed.
+    fn check_writable(&self) -> io::Result<()> {
+        match accessat(CWD, &self.path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from) {
+            Err(why) if matches!(why.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied) => Err(why),
+            _ => Ok(()),
+        }
+    }
+
+    /// Opens the file again. `None` unless it still has this version; the next attempt finds out what has happened.
     fn reopen(&self, expected: u64) -> Option<File> {
         let file = open(&self.path, File::options().read(true)).ok()?;
         (version(&file).ok()? == expected).then_some(file)
     }
 
+    /// Prepares the creation of a missing file. The command gets an empty input.
     fn prepare_new(&self) -> Result<Swap, Miss> {
         if self.path.is_symlink() && !self.path.exists() {
             return Err(refused("it is a symbolic link to a missing file; name that file"));
         }
-        if self.path.file_name().is_none_or(|name| !self.path.as_os_str().as_bytes().ends_with(name.as_bytes())) {
+        // `file_name` ignores a trailing slash or dot.
+        let text = self.path.as_os_str().as_bytes();
+        let ends_in_name = self.path.file_name().is_some_and(|name| text.ends_with(name.as_bytes()));
+        if !ends_in_name {
             return Err(refused("the path does not end in the name of a file"));
         }
+
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        let file =
-            match rustix::fs::open(directory_of(&self.path), flags, Mode::from(NEW_MODE)).map_err(io::Error::from) {
-                Err(why) if why.kind() == ErrorKind::Unsupported => return Err(not_on_keelfs(&self.path).into()),
-                opened => File::from(opened?),
-            };
+        let opened = rustix::fs::open(directory_of(&self.path), flags, Mode::from(NEW_MODE));
+        let file = match opened.map_err(io::Error::from) {
+            Err(why) if why.kind() == ErrorKind::Unsupported => return Err(not_on_keelfs(&self.path).into()),
+            opened => File::from(opened?),
+        };
         check_on_keelfs(&file, &self.path)?;
+
         let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
         let new = self.filter(b"", &mut refusals)?.output;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
@@ -189,6 +213,7 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
+    /// Runs the command on the old content, and checks that it has acted as a filter.
     fn filter(&self, old: &[u8], refusals: &mut Refusals) -> Result<Filtered, Miss> {
         let filtered = filter::run(&self.command, old, self.bytes_max())?;
         refusals.check(old, &filtered).map_err(|what| Miss::NoFilter(format!("the command {what}")))?;
@@ -200,6 +225,7 @@ impl Update {
         Ok(filtered)
     }
 
+    /// Makes the last step with all signals blocked, and unblocks them only if the file is certainly unchanged.
     fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {
         mask_signals(libc::SIG_BLOCK)?;
         let swapped = self.swap(swap);
@@ -214,11 +240,7 @@ impl Update {
             draft.link()?;
         }
         let Err(why) = swap.make(&self.path) else {
-            // The kernel has told the watchers on this mount only of an attribute or a name. This adds `IN_CLOSE_WRITE`.
-            // But nobody could start a program meanwhile.
-            if !self.renames || self.path.metadata().is_ok_and(|file| file.mode() & 0o111 == 0) {
-                _ = open(&self.path, File::options().write(true));
-            }
+            self.notify_watchers();
             return Ok(());
         };
         Err(match why.raw_os_error() {
@@ -241,6 +263,17 @@ impl Update {
         })
     }
 
+    /// After a swap, the kernel has told the inotify watchers on this mount only of an attribute or a name. Opening the
+    /// file for writing adds `IN_CLOSE_WRITE`. That is left out for an executable file after a rename, because nobody
+    /// could start the program while it is open.
+    fn notify_watchers(&self) {
+        let is_not_executable = || self.path.metadata().is_ok_and(|file| file.mode() & 0o111 == 0);
+        if !self.renames || is_not_executable() {
+            _ = open(&self.path, File::options().write(true));
+        }
+    }
+
+    /// The error for [`Miss::Unchanged`].
     fn unchanged(&self, why: &io::Error) -> ExitError {
         let (exit, why) = match why.raw_os_error() {
             Some(libc::ENOENT) if is_outside_mounts(&self.path) => {
@@ -274,6 +307,7 @@ impl Update {
             || self.path.canonicalize().or_else(|_| directory.canonicalize()).is_ok_and(is_in_snapshot)
     }
 
+    /// The error for [`Miss::Unknown`].
     fn unknown(&self, why: &io::Error) -> ExitError {
         let advice = "it is unknown whether the update was made, so read the file before you repeat it";
         self.error(Exit::Unavailable, &format!("{}; {advice}", plain(why)))
@@ -288,9 +322,10 @@ fn refused(why: &str) -> Miss {
     Miss::Unchanged(io::Error::other(why))
 }
 
-/// Rivals that paused equally long would collide again. They need about as long for a try as this process.
+/// The pause before the next attempt. It is random, because competing updates that paused equally long would conflict
+/// again. It scales with the duration of an attempt, which is about the same for the competitors.
 fn random_pause(try_time: Duration, tries: u32, draft_time: Duration) -> Duration {
     let longest = (try_time * tries.min(PAUSE_TRIES_MAX) + draft_time * DRAFT_WEIGHT).min(PAUSE_MAX);
-    let random = uuid::Uuid::new_v4().as_fields().0;
+    let (random, ..) = uuid::Uuid::new_v4().as_fields();
     longest.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }

@@ -1,4 +1,8 @@
-//! What `keelfs setup --containers` chooses.
+//! What `keelfs setup --containers` does to prepare a machine for containers.
+//!
+//! It adds mount options that suit volumes, such as `write-behind` and `hard`, unless the administrator has decided
+//! otherwise. And it creates the file [`LIST`], which names the units that use the mount, such as `docker.service`.
+//! These *listed* units start after the mount, and stop before it.
 
 use crate::durable;
 use crate::fuse::{self, MountOptions};
@@ -10,11 +14,11 @@ use std::path::Path;
 const WRITE_BEHIND: &str = "write-behind";
 /// Keeps a web server from serving deleted files.
 const SNAPSHOTS: &str = "snapshots=root";
-/// With these options, a program meets only a slow disk or a crash. Each is paired with its opposite.
+/// With these options, an outage looks to a program like a slow disk or a crash. Each is paired with its opposite.
 const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
 /// Prepares a machine that is already set up.
 pub const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
-/// Exists on a machine that was prepared for containers.
+/// The file with the listed units. It exists only on a machine that was prepared for containers.
 pub const LIST: &str = "/etc/keelfs/containers";
 const DEFAULT_LIST: &str = "\
 # These units start after the mount of keelfs, and stop before it. They need not be installed.
@@ -31,7 +35,7 @@ snap.docker.dockerd.service
 ";
 const UNIT_TYPES: &str = ".automount .device .mount .path .scope .service .slice .socket .swap .target .timer";
 
-/// These services may be listed for their order at boot, but keelfs never kills or stops them.
+// The following services may be listed for their order at boot, but keelfs never kills or stops them.
 const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
                        podman-restart rke2-agent rke2-server snap.docker.dockerd";
 const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user user-runtime-dir";
@@ -44,11 +48,12 @@ pub fn must_keep_running(service: &str) -> bool {
     [ENGINES, LOGINS, KEELFS].iter().flat_map(|names| names.split(' ')).any(|kept| kept == stem)
 }
 
+/// Whether this machine was prepared for containers.
 pub fn are_chosen() -> bool {
     Path::new(LIST).exists()
 }
 
-/// `None`: this machine is prepared for containers, or has no engine.
+/// The advice to prepare this machine for containers. `None`: it is prepared, or has no engine.
 pub fn hint() -> Option<String> {
     if are_chosen() {
         return None;
@@ -57,13 +62,13 @@ pub fn hint() -> Option<String> {
     Some(format!("{engine} is installed: before containers use the mount, run `{PREPARING_COMMAND}`"))
 }
 
-/// What a mount with these comma-separated options lacks. The administrator's own choices stay.
+/// The options for containers that these comma-separated options lack. The administrator's own choices stay.
 pub fn missing_options(options: &str) -> Vec<&'static str> {
     let own = fuse::split(options);
     let has = |name: &str| own.iter().any(|option| option.split('=').next() == Some(name));
     let with_write_behind = [&own[..], &[WRITE_BEHIND.into()]].concat();
     let mut missing = Vec::new();
-    // `sync` and `consistency=` can rule it out.
+    // The options `sync` and `consistency=` can rule out write-behind.
     if !has(WRITE_BEHIND) && MountOptions::default().take_known(&with_write_behind).is_ok() {
         missing.push(WRITE_BEHIND);
     }
@@ -74,14 +79,14 @@ pub fn missing_options(options: &str) -> Vec<&'static str> {
     missing
 }
 
-/// The same, but only `hard` and `restart`.
+/// Like [`missing_options`], but only for `hard` and `restart`.
 pub fn missing_outage_options(options: &str) -> Vec<&'static str> {
     let own = fuse::split(options);
-    let undecided = OUTAGE_OPTIONS.iter().filter(|pair| !own.iter().any(|option| pair.contains(&option.as_ref())));
-    undecided.map(|[option, _]| *option).collect()
+    let is_decided = |pair: &[&str; 2]| own.iter().any(|option| pair.contains(&option.as_ref()));
+    OUTAGE_OPTIONS.iter().filter(|pair| !is_decided(pair)).map(|[option, _]| *option).collect()
 }
 
-/// An edited list stays.
+/// Creates [`LIST`] with the default units, unless it exists: the administrator may have edited it.
 pub fn choose() -> ExitResult {
     if are_chosen() {
         return Ok(());
@@ -100,7 +105,7 @@ pub fn added_units() -> Vec<String> {
     units().into_iter().filter(|unit| !defaults.contains(unit)).collect()
 }
 
-/// As for `systemctl`, a name that does not end in a type of unit is a service.
+/// The units in the text of a list. As for `systemctl`, a name that does not end in a type of unit is a service.
 fn parse(text: &str) -> Vec<String> {
     let names = text.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
     let has_type = |name: &str| UNIT_TYPES.split(' ').any(|suffix| name.ends_with(suffix));

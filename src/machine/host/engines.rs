@@ -1,4 +1,8 @@
-//! Docker and Podman, through their command lines. Only the engine can start a container, and stop it for good.
+//! Lists, starts and stops the containers of Docker and Podman, through their command lines.
+//!
+//! The kernel shows which containers run (see `workloads`). But only the engine knows why a container does not run, can
+//! start it, and can stop it for good. For example, `docker container inspect` shows that a start has failed because a
+//! volume was missing. This module turns such output into a [`Container`], which has the same meaning for both engines.
 
 use super::workloads::namespace_of;
 use super::{manager, units};
@@ -14,20 +18,21 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 const DOCKER_UNITS: [&str; 2] = ["docker.service", "snap.docker.dockerd.service"];
-/// The settings of root may name the Docker of another machine.
+/// The local Docker. It is named explicitly, because the settings of root may name the Docker of another machine.
 const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
 /// One of these exists once Podman has run as root. Only the second outlasts a boot.
 const PODMAN_STATE: [&str; 2] = ["/run/libpod", "/var/lib/containers/storage/libpod"];
-/// The engine kills a container after the container's own time limit, which is usually far shorter.
+/// How long a stop may take. The engine kills a container after the container's own limit, usually far sooner.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// Docker may log the end of a concurrent stop a moment after ours.
 const EVENT_DELAY: Duration = Duration::from_secs(1);
-/// With the value `false`, a mount neither ends nor starts the container.
+/// If a container has this label with the value `false`, a mount neither ends nor starts the container.
 const RESTART_LABEL: &str = "keelfs.restart";
 /// The namespaces that a container can share with another one, and their settings.
 const NAMESPACES: [(&str, &str); 3] = [("net", "NetworkMode"), ("pid", "PidMode"), ("ipc", "IpcMode")];
 const SWARM_LABEL: &str = "com.docker.swarm.service.name";
+/// The labels of containers that Swarm, Kubernetes or Nomad supervise.
 const SUPERVISOR_LABELS: [&str; 3] = [SWARM_LABEL, "io.kubernetes.pod.uid", "com.hashicorp.nomad.alloc_id"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,6 +41,7 @@ pub enum Engine {
     Podman,
 }
 
+/// What an engine says about one container.
 #[derive(Clone, Debug)]
 pub struct Container {
     pub engine: Engine,
@@ -43,38 +49,50 @@ pub struct Container {
     pub name: String,
     /// `running`, `paused`, `exited` and so on.
     pub status: String,
-    /// Its first process, or 0.
+    /// The first process of the container, or 0.
     pub pid: u32,
     pub exit_code: i64,
-    /// The last start has failed. Podman 4.3 does not tell.
+    /// The last start has failed. Podman 4.3 does not report that.
     pub has_error: bool,
-    /// That start may have failed for lack of a volume, or of a container whose namespace it shares.
+    /// The last start may have failed for lack of a volume, or of a container whose namespace this one shares.
     pub may_have_lacked_volume: bool,
-    /// Podman owes it a restart. Podman tries only once, and records no error.
+    /// By its policy, Podman should have restarted the container. Podman tries only once, and records no error.
     pub has_missed_restart: bool,
-    /// `false` if the engine does not tell.
+    /// A user has stopped the container. `false` if the engine does not say.
     pub is_stopped_by_user: bool,
     pub has_restart_policy: bool,
-    /// Started with `--rm`.
+    /// The container was started with `--rm`.
     pub is_deleted_by_stop: bool,
-    /// It has a named volume, or a namespace of another container.
+    /// The container has a named volume, or a namespace of another container.
     pub needs_others: bool,
+    /// The label `keelfs.restart=false` forbids a mount to end or start the container.
     pub is_exempt: bool,
+    /// Swarm, Kubernetes or Nomad has created the container.
     pub is_supervised: bool,
     pub swarm_service: Option<String>,
-    /// The unit that creates it at each start, as that of a quadlet does.
+    /// The systemd unit that creates the container at each start, as that of a quadlet does.
     pub unit: Option<String>,
+    /// The time of the last start, as the engine prints it.
     started_at: String,
-    /// The namespaces of other containers that it uses, each with the id or name of that container.
-    joined: Vec<(&'static str, String)>,
-    /// The paths of the host that it mounts.
+    /// The namespaces of other containers that this one uses.
+    joined: Vec<JoinedNamespace>,
+    /// The paths of the host that the container mounts.
     sources: Vec<PathBuf>,
+}
+
+/// A namespace that a container shares with the container that owns it.
+#[derive(Clone, Debug)]
+struct JoinedNamespace {
+    /// The name in `/proc/PID/ns`, such as `net`.
+    kind: &'static str,
+    /// The id or the name of the owner.
+    owner: String,
 }
 
 impl Engine {
     pub const ALL: [Engine; 2] = [Engine::Docker, Engine::Podman];
 
-    /// `None`: the engine does not run.
+    /// All containers, also those that do not run. `None`: the engine does not run.
     pub fn containers(self) -> ExitResult<Option<Vec<Container>>> {
         if !self.runs()? {
             return Ok(None);
@@ -84,12 +102,15 @@ impl Engine {
         if ids.is_empty() {
             return Ok(Some(Vec::new()));
         }
+
         let mut inspect = self.command();
         let (text, failure) =
             programs::output(inspect.args(["container", "inspect"]).args(ids.lines()), ANSWER_TIMEOUT)?;
         let all: Vec<Value> = serde_json::from_str(&text).unwrap_or_default();
         let found: Vec<Container> = all.iter().map(|details| self.container(details)).collect();
-        // The command also fails if a container was deleted meanwhile, and then shows the others.
+
+        // `inspect` also fails if a container was deleted meanwhile, and then shows the others. So a missing container
+        // is an error only if it still exists.
         let missing: Vec<&str> = ids.lines().filter(|id| found.iter().all(|container| container.id != *id)).collect();
         if !missing.is_empty() && list()?.lines().any(|id| missing.contains(&id)) {
             return Err(failure.unwrap_or_else(|| ExitError::failed(format!("cannot read the containers of {self:?}"))));
@@ -97,12 +118,14 @@ impl Engine {
         Ok(Some(found))
     }
 
-    /// Through its socket, a question would start a Docker that was stopped on purpose.
+    /// Whether the engine can be asked. For Docker, systemd is asked first: a request to Docker's socket would start a
+    /// Docker that was stopped on purpose.
     fn runs(self) -> ExitResult<bool> {
         match self {
             Engine::Docker if !manager::has_systemd() => Ok(false),
             Engine::Docker => {
-                Ok(units::show(&DOCKER_UNITS.map(String::from))?.iter().any(|unit| unit.state == "active"))
+                let units = units::show(&DOCKER_UNITS.map(String::from))?;
+                Ok(units.iter().any(|unit| unit.state == "active"))
             }
             Engine::Podman => {
                 Ok(programs::find("podman").is_some() && PODMAN_STATE.iter().any(|state| Path::new(state).exists()))
@@ -110,24 +133,27 @@ impl Engine {
         }
     }
 
+    /// Interprets the output of `container inspect` for one container.
     fn container(self, details: &Value) -> Container {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (state, settings) = (&details["State"], &details["HostConfig"]);
+        let state = &details["State"];
+        let settings = &details["HostConfig"];
         let label = |name: &str| details["Config"]["Labels"][name].as_str().map(String::from);
         let mounts = details["Mounts"].as_array().into_iter().flatten();
-        let policy = text(&settings["RestartPolicy"]["Name"]);
-        let owner_of = |setting| text(&settings[setting]).strip_prefix("container:").map(String::from);
-        let joined: Vec<_> =
-            NAMESPACES.iter().filter_map(|(kind, setting)| Some((*kind, owner_of(setting)?))).collect();
         let sources: Vec<String> = mounts.clone().map(|mount| text(&mount["Source"])).collect();
+        let joined = joined_namespaces(settings);
+
+        // Only the text of the error says why the last start has failed.
         let error = text(&state["Error"]);
         let has_error = !error.is_empty();
         let names_volume = sources.iter().any(|source| source.len() > "/".len() && error.contains(source));
-        let names_provider = joined.iter().any(|(_, owner)| error.contains(owner) || error.contains("namespace"));
-        // Docker never gives up such a crash loop by itself.
+        let names_provider = joined.iter().any(|joined| error.contains(&joined.owner) || error.contains("namespace"));
+
+        // Docker never gives up a crash loop under these policies. So if the loop has ended, a user has stopped it.
+        let policy = text(&settings["RestartPolicy"]["Name"]);
         let was_looping = matches!(&*policy, "always" | "unless-stopped") && details["RestartCount"].as_u64() > Some(0);
-        let is_stopped_by_user =
-            state["StoppedByUser"] == true || (self == Engine::Docker && was_looping && !has_error);
+        let is_stopped_loop = self == Engine::Docker && was_looping && !has_error;
+        let is_stopped_by_user = state["StoppedByUser"] == true || is_stopped_loop;
+
         let is_deleted_by_stop = settings["AutoRemove"] == true;
         let has_restart_policy = !matches!(&*policy, "" | "no");
         Container {
@@ -157,6 +183,7 @@ impl Engine {
         }
     }
 
+    /// Runs the engine's program with these arguments, and returns its output.
     pub(super) fn ask(self, arguments: &[&str]) -> ExitResult<String> {
         programs::run(self.command().args(arguments), ANSWER_TIMEOUT)
     }
@@ -178,9 +205,26 @@ impl Engine {
     }
 }
 
+/// The string in a JSON value. Empty for any other value.
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+/// The namespaces whose setting in a container's `HostConfig` has the form `container:OWNER`.
+fn joined_namespaces(settings: &Value) -> Vec<JoinedNamespace> {
+    let mut joined = Vec::new();
+    for (kind, setting) in NAMESPACES {
+        if let Some(owner) = text(&settings[setting]).strip_prefix("container:") {
+            joined.push(JoinedNamespace { kind, owner: owner.into() });
+        }
+    }
+    joined
+}
+
 /// Whether the policy of an exited Podman container asks for a restart, and its owner has certainly not stopped it.
 fn is_restart_due(details: &Value) -> bool {
-    // `StoppedByUser` is missing if it is false, but also in old releases. Since Podman 5, the signal has a name.
+    // `StoppedByUser` is missing if it is false, but also in old releases. Podman 5 is known to report it, and can be
+    // recognized because it gives the stop signal by name.
     let tells_of_stops = details["Config"]["StopSignal"].is_string();
     let policy = &details["HostConfig"]["RestartPolicy"];
     let limit = policy["MaximumRetryCount"].as_u64().filter(|limit| *limit > 0);
@@ -198,44 +242,49 @@ impl Container {
         self.status == "running" || self.status == "paused"
     }
 
+    /// Whether the container mounts a path of the host at or below this mount point.
     pub fn has_source_in(&self, point: &Path) -> bool {
         self.sources.iter().any(|source| source.starts_with(point))
     }
 
+    /// Whether this container uses a namespace of the other one.
     pub fn joins(&self, other: &Container) -> bool {
         self.namespaces_from(other).next().is_some()
     }
 
     /// Whether both run, but the other one has got new namespaces since this one joined them.
     pub fn is_left_by(&self, other: &Container) -> bool {
-        let pair = |kind| namespace_of(self.pid, kind).zip(namespace_of(other.pid, kind));
-        let differs = self.namespaces_from(other).filter_map(pair).any(|(own, others)| own != others);
+        let of_both = |kind| namespace_of(self.pid, kind).zip(namespace_of(other.pid, kind));
+        let differs = self.namespaces_from(other).filter_map(of_both).any(|(own, others)| own != others);
         // A program may also leave a namespace by itself, and would do so again after a restart.
         differs && other.started_at > self.started_at
     }
 
+    /// The kinds of the namespaces that this container has joined from the other one.
     fn namespaces_from(&self, other: &Container) -> impl Iterator<Item = &'static str> {
-        self.joined.iter().filter(|(_, owner)| *owner == other.id || *owner == other.name).map(|(kind, _)| *kind)
+        let from_other = self.joined.iter().filter(|joined| joined.owner == other.id || joined.owner == other.name);
+        from_other.map(|joined| joined.kind)
     }
 
-    /// A container may need one that has started earlier.
+    /// The key by which to sort containers for starting them. Those that join namespaces come last. Otherwise the order
+    /// of their last starts is kept, because a container may need one that has started earlier.
     pub fn start_order(&self) -> impl Ord + use<> {
         (!self.joined.is_empty(), self.started_at.clone())
     }
 
-    /// For a message. The engines allow only plain names.
+    /// A command for a message, such as `docker start web`. The engines allow only names that need no quotes.
     pub fn command_line(&self, verb: &str) -> String {
         format!("{} {verb} {}", self.engine.program(), self.name)
     }
 
     pub fn start(&self) -> ExitResult {
         let mut command = self.engine.command();
-        // A container of Podman is a descendant of this process.
+        // A container of Podman is a descendant of this process, and would inherit its protection.
         oom::unprotect(&mut command);
         programs::run(command.args(["start", &self.id]), START_TIMEOUT).map(drop)
     }
 
-    /// With the signal and the time limit of the container.
+    /// Stops the container in an orderly way, with its own stop signal and time limit.
     pub fn stop(&self) -> ExitResult {
         programs::run(self.engine.command().args(["stop", &self.id]), STOP_TIMEOUT).map(drop)
     }
@@ -247,12 +296,14 @@ impl Container {
         Ok(())
     }
 
-    /// How many `docker stop` have ended since then. Docker's state does not show a stop that is under way.
+    /// How many runs of `docker stop` on this container have ended since `time`; 0 for Podman. This reads Docker's
+    /// events, because its state does not show a stop that is under way.
     pub fn stops_since(&self, time: SystemTime) -> usize {
         if self.engine != Engine::Docker {
             return 0;
         }
-        let [since, until] = [time, SystemTime::now() + EVENT_DELAY].map(|time| format_rfc3339_nanos(time).to_string());
+        let since = format_rfc3339_nanos(time).to_string();
+        let until = format_rfc3339_nanos(SystemTime::now() + EVENT_DELAY).to_string();
         let own = format!("--filter=container={}", self.id);
         let options = ["events", "--since", &since, "--until", &until, &own, "--filter=event=stop", "--format=stop"];
         self.engine.ask(&options).map_or(0, |events| events.lines().count())
@@ -265,11 +316,12 @@ impl fmt::Display for Container {
     }
 }
 
-/// A stop waits for the container, so several stops should not wait for each other.
+/// Calls `stop` for each item in a thread of its own, and returns the results in order. A stop waits for its container,
+/// and should not delay the other stops.
 pub fn in_parallel<T: Sync, R: Send>(items: &[T], stop: impl Fn(&T) -> R + Sync) -> Vec<R> {
     std::thread::scope(|scope| {
-        let stops: Vec<_> = items.iter().map(|item| scope.spawn(|| stop(item))).collect();
-        stops.into_iter().map(|stop| stop.join().expect("a stop does not panic")).collect()
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| stop(item))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("a stop does not panic")).collect()
     })
 }
 

@@ -4,7 +4,7 @@ use crate::net::NodeList;
 use std::fmt;
 use std::str::FromStr;
 
-/// The mount option that names the directory of the keys.
+/// The mount option that names the certificate directory.
 pub const TLS_OPTION: &str = "tls=";
 
 /// `HOST[:PORT][,…][:/DIR]`: a directory of a cluster's tree, by default its root.

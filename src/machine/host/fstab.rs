@@ -11,6 +11,7 @@ pub const FSTAB: &str = "/etc/fstab";
 /// `mount -t fuse` puts this before the source.
 pub const TYPE_PREFIX: &str = "keelfs#";
 
+/// One line of fstab(5), with its fields unescaped.
 #[derive(Clone, Debug)]
 pub struct FstabLine {
     pub source: PathBuf,
@@ -21,6 +22,7 @@ pub struct FstabLine {
 }
 
 impl FstabLine {
+    /// `None`: the line is a comment, or is malformed.
     pub fn parse(text: &str) -> Option<FstabLine> {
         if text.trim_start().starts_with('#') {
             return None;
@@ -59,7 +61,8 @@ impl FstabLine {
     }
 }
 
-/// The mounts come before the bind mounts. No path is accessed, because a mount may be dead or wait for its cluster.
+/// The lines that show the tree, with the bind mounts last. Their paths are not accessed, because a mount may be dead
+/// or wait for its cluster.
 pub fn lines() -> Vec<FstabLine> {
     let text = std::fs::read(FSTAB).unwrap_or_default();
     select(&String::from_utf8_lossy(&text), settings::path_of_package("mount"))
@@ -71,10 +74,12 @@ pub fn lines_of_client() -> Vec<FstabLine> {
     lines().into_iter().filter(|line| line.names_any(&nodes)).collect()
 }
 
+/// The nodes that `keelfs setup` has listed. `None`: this machine is not a client.
 pub fn nodes_of_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 
+/// Picks [`lines`] from the text of fstab. The node's mount has no line, but may be the source of bind mounts.
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<FstabLine> {
     let (mut binds, mut mounts): (Vec<_>, Vec<_>) =
         text.lines().filter_map(FstabLine::parse).partition(FstabLine::is_bind);

@@ -1,4 +1,5 @@
-//! Questions and orders to systemd. No call waits for the job of a service or a mount.
+//! Requests to systemd about the units of keelfs and about the whole machine. No call waits for the job of a service or
+//! a mount; `units` has the calls that do.
 
 use crate::machine::error::ExitResult;
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
@@ -16,6 +17,7 @@ pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
+/// Whether systemd runs, and the service of the node is installed.
 pub fn has_node_unit() -> bool {
     has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
 }
@@ -25,7 +27,7 @@ pub fn reload() -> ExitResult {
     programs::run(Command::new("systemctl").arg("daemon-reload"), RELOAD_TIMEOUT).map(drop)
 }
 
-/// For a node that has left its cluster: its start at the next boot would fail.
+/// Disables the service of a node that has left its cluster, because its start at the next boot would fail.
 pub fn disable_node() -> ExitResult {
     if !has_node_unit() {
         return Ok(());
@@ -33,7 +35,7 @@ pub fn disable_node() -> ExitResult {
     run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
 }
 
-/// Now, and at each boot.
+/// Starts a timer now, and at each boot.
 pub fn enable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "enable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
@@ -60,15 +62,17 @@ pub fn enabling_command(unit: &str, file_state: &str) -> String {
     }
 }
 
+/// The name of the unit for a mount point, such as `srv-shared.mount` for `/srv/shared`.
 pub fn mount_unit(target: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
 }
 
+/// Has systemd mount a line of fstab, without waiting.
 pub fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
 
-/// The node mounts with the options that it has read at its start.
+/// Asks the running node to mount again. It uses the options that it has read at its start.
 pub fn begin_mount_of_node() -> ExitResult {
     run("systemctl", &["kill", "--kill-who=main", "--signal=USR1", "--", NODE_UNIT]).map(drop)
 }
@@ -86,7 +90,7 @@ pub fn is_stopping_others() -> ExitResult<bool> {
     }))
 }
 
-/// `None`: the node does not run.
+/// The process id of the node's service. `None`: the node does not run.
 pub fn node_process() -> ExitResult<Option<u32>> {
     let pid = node_property("MainPID")?;
     Ok(pid.parse().ok().filter(|pid| *pid != 0))

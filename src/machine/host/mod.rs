@@ -1,4 +1,15 @@
-//! How this machine starts keelfs: its `/etc/fstab`, its service manager, and its container engines.
+//! What runs on this machine around keelfs: its `/etc/fstab`, systemd, and the container engines.
+//!
+//! Other programs hold on to a mount. For example, before `keelfs remount` can unmount, it must find the containers
+//! that have volumes in the mount, and stop them through their engine. These modules find such facts and carry out such
+//! steps. Their callers decide what to do.
+//!
+//! * What should be mounted: [`export`], [`fstab`], [`mounts`], and [`containers`] for the options.
+//! * What the kernel shows: [`mount_table`], [`mount_users`], [`workloads`].
+//! * Requests to supervisors: [`manager`] and [`units`] for systemd, [`engines`] and [`swarm`] for containers.
+//!
+//! A mount may be dead, or wait for its cluster without a limit. So the facts come from `/proc` and from configuration
+//! files, and not from requests to a mount.
 
 pub mod containers;
 pub mod engines;

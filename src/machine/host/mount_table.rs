@@ -1,4 +1,10 @@
-//! The table of mounts of any process, and which of its mounts would outlive an unmount on the host.
+//! The table of mounts of any process, compared with that of the host.
+//!
+//! A container has its own mount namespace, which can differ from the host's in two ways that matter:
+//!
+//! * A container that started while keelfs was not mounted at `/srv/shared` has the local directory under that mount
+//!   point as its volume, and keeps it ([`Table::local_view`]).
+//! * A container keeps its volumes when the host unmounts, and so keeps the old mount alive ([`Table::would_keep`]).
 
 use crate::fuse::table::MountInfo;
 use std::path::Path;
@@ -6,6 +12,7 @@ use std::path::Path;
 /// The major and minor number of a mounted file system.
 pub type Device = (u32, u32);
 
+/// The mounts that one process sees.
 pub struct Table(pub Vec<MountInfo>);
 
 /// How a process sees the local directory under a mount of the host.
@@ -18,10 +25,12 @@ pub enum LocalView {
 }
 
 impl Table {
+    /// The table of this thread, which counts as that of the host.
     pub fn own() -> Table {
         Table::of(Path::new("/proc/thread-self"))
     }
 
+    /// The table of the process with this directory in `/proc`.
     pub fn of(process: &Path) -> Table {
         Table(MountInfo::all_of(process))
     }
@@ -30,42 +39,51 @@ impl Table {
         self.0.iter().find(|other| other.id == entry.parent)
     }
 
-    /// Whether this namespace shows a local directory where the host has mounted this file system.
+    /// How this namespace shows the local directory on which the host has mounted `device`. `None`: it does not.
     pub fn local_view(&self, device: Device) -> Option<LocalView> {
         let host = Table::own();
-        let views = host.0.iter().filter(|mount| mount.device == device).filter_map(|mount| {
-            let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
-            let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
-            let volumes = self.0.iter().filter(|volume| volume.device == local.device);
-            volumes.filter_map(|volume| self.view_through(volume, &hidden)).max()
-        });
-        // A machine may have mounted its local file system twice, as is usual with btrfs.
+        let of_host = host.0.iter().filter(|mount| mount.device == device);
+        let view = of_host.filter_map(|mount| self.view_under(mount, &host)).max()?;
+
+        // A view from above does not count if the namespace has the mount too. A machine may have mounted its local
+        // file system twice, as is usual with btrfs.
         let sees_mount = self.0.iter().any(|mount| mount.device == device);
-        views.max().filter(|view| *view == LocalView::Inside || !sees_mount)
+        (view == LocalView::Inside || !sees_mount).then_some(view)
     }
 
+    /// How this namespace shows the local directory that one mount of the host hides.
+    fn view_under(&self, mount: &MountInfo, host: &Table) -> Option<LocalView> {
+        let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
+        let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
+        let volumes = self.0.iter().filter(|volume| volume.device == local.device);
+        volumes.filter_map(|volume| self.view_through(volume, &hidden)).max()
+    }
+
+    /// How a volume shows the directory `hidden`, which is a path from the root of the volume's file system.
     fn view_through(&self, volume: &MountInfo, hidden: &Path) -> Option<LocalView> {
-        let (view, place) = match volume.root.starts_with(hidden) {
-            true => (LocalView::Inside, volume.path.clone()),
-            false => (LocalView::Above, volume.path.join(hidden.strip_prefix(&volume.root).ok()?)),
+        let (view, path) = if volume.root.starts_with(hidden) {
+            (LocalView::Inside, volume.path.clone())
+        } else {
+            (LocalView::Above, volume.path.join(hidden.strip_prefix(&volume.root).ok()?))
         };
-        let is_covered = self.0.iter().any(|other| other.parent == volume.id && place.starts_with(&other.path));
+        let is_covered = self.0.iter().any(|other| other.parent == volume.id && path.starts_with(&other.path));
         (!is_covered).then_some(view)
     }
 
     /// Whether this namespace would keep one of these file systems after the host has unmounted all these mounts. A
     /// container keeps its volumes. A service with `PrivateTmp=` only has copies, which follow the host.
     pub fn would_keep(&self, of_host: &[MountInfo]) -> bool {
-        let follows = |entry: &MountInfo| {
-            let is_copy_of = |original: &MountInfo| {
-                original.root == entry.root
-                    && original.path.strip_prefix("/").is_ok_and(|path| entry.path.ends_with(path))
-            };
-            entry.is_linked
-                && self.parent_of(entry).is_some_and(|parent| parent.is_linked)
-                && of_host.iter().any(is_copy_of)
+        let is_affected = |entry: &MountInfo| of_host.iter().any(|original| original.device == entry.device);
+        self.0.iter().any(|entry| is_affected(entry) && !self.follows_host(entry, of_host))
+    }
+
+    /// Whether an entry is a copy of one of these mounts of the host, to which the kernel propagates the unmount.
+    fn follows_host(&self, entry: &MountInfo, of_host: &[MountInfo]) -> bool {
+        let is_copy_of = |original: &MountInfo| {
+            original.root == entry.root && original.path.strip_prefix("/").is_ok_and(|path| entry.path.ends_with(path))
         };
-        self.0.iter().any(|entry| of_host.iter().any(|original| original.device == entry.device) && !follows(entry))
+        let gets_propagation = entry.is_linked && self.parent_of(entry).is_some_and(|parent| parent.is_linked);
+        gets_propagation && of_host.iter().any(is_copy_of)
     }
 }
 

@@ -1,4 +1,7 @@
-//! The processes that would prevent an unmount, or keep the old mount afterwards. No mount gets a request.
+//! Finds the processes that would prevent an unmount, or keep the old mount afterwards.
+//!
+//! A shell whose working directory is in the mount is of the first kind. A container with a volume in the mount is of
+//! the second. The search reads only `/proc`, and sends no request to a mount.
 
 use super::mount_table::{Device, Table};
 use super::workloads;
@@ -9,10 +12,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// A process, with what is needed to find its service or container.
 pub struct MountUser {
     pub pid: u32,
     pub name: String,
-    /// One path for each hierarchy.
+    /// The paths of its cgroups, one for each hierarchy.
     pub cgroups: Vec<String>,
 }
 
@@ -28,6 +32,7 @@ impl MountUser {
 
     /// The service of the system to which the process belongs.
     pub fn service(&self) -> Option<&str> {
+        // The unit is the first step of a path that is not a slice.
         let mut units =
             self.cgroups.iter().filter_map(|path| path.split('/').skip(1).find(|step| !step.ends_with(".slice")));
         units.find(|unit| unit.ends_with(".service"))
@@ -37,21 +42,27 @@ impl MountUser {
 /// The users of these mounts of the host, without keelfs's own processes.
 pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let servers: Vec<u32> = Daemon::all(&Service::AnyMount).iter().map(|server| server.pid).collect();
+    // The helper of a mount with `notify` is a child of the mount's process.
     let is_server = |pid: u32| servers.contains(&pid) || parent_of(pid).is_some_and(|parent| servers.contains(&parent));
-    let mut keeping: BTreeMap<PathBuf, bool> = BTreeMap::new();
-    keeping.extend(fs::read_link("/proc/self/ns/mnt").map(|own| (own, false)));
+
+    // Whether a mount namespace would keep a mount. Each is examined once, and our own keeps none.
+    let mut keeps_by_namespace: BTreeMap<PathBuf, bool> = BTreeMap::new();
+    if let Ok(own) = fs::read_link("/proc/self/ns/mnt") {
+        keeps_by_namespace.insert(own, false);
+    }
     let mut keeps_copy = |pid: u32| {
         let process = PathBuf::from(format!("/proc/{pid}"));
         let Ok(namespace) = fs::read_link(process.join("ns/mnt")) else { return false };
-        *keeping.entry(namespace).or_insert_with(|| Table::of(&process).would_keep(mounts))
+        *keeps_by_namespace.entry(namespace).or_insert_with(|| Table::of(&process).would_keep(mounts))
     };
+
     let devices: Vec<Device> = mounts.iter().map(|mount| mount.device).collect();
     let has_file = |pid: u32| workloads::files_of(pid).iter().any(|file| devices.contains(&file.device));
+
     let others = proc::processes().filter(|pid| *pid != std::process::id() && !is_server(*pid));
     others.filter(|pid| keeps_copy(*pid) || has_file(*pid)).filter_map(MountUser::read).collect()
 }
 
-/// The helper of a mount with `notify` is a child of the mount's process.
 fn parent_of(pid: u32) -> Option<u32> {
     let status = fs::read(format!("/proc/{pid}/status")).ok()?;
     proc::field(&String::from_utf8_lossy(&status), "PPid:")?.parse().ok()

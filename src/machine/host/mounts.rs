@@ -1,4 +1,5 @@
-//! The mounts that this machine makes by itself, and their clusters.
+//! The mounts that this machine makes by itself, and how to connect to their clusters. There are two kinds: the mount
+//! that the node starts according to its settings, and the lines of `/etc/fstab`.
 
 use super::export::TLS_OPTION;
 use super::fstab::{self, FstabLine};
@@ -19,19 +20,20 @@ use uuid::Uuid;
 /// `keelfs remount` locks this file.
 pub const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
 
+/// Whether `keelfs remount` runs now.
 pub fn is_remounting() -> bool {
     let whole_file = Flock::from(FlockType::WriteLock);
     File::open(REMOUNT_LOCK).is_ok_and(|file| matches!(fcntl_getlk(file, &whole_file), Ok(Some(_))))
 }
 
-/// `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
+/// The mount point of the node. `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
 pub fn of_node() -> Option<PathBuf> {
     let data = data_of_node();
     let is_member = DataDirectory::exists(&data) && !DataDirectory::is_removed(&data);
     settings::path_of_package("mount").filter(|_| is_member)
 }
 
-/// The lines of fstab, without those that wait for an order to mount.
+/// The lines of fstab that should be mounted now. A line that is only mounted on demand counts while it is mounted.
 pub fn of_fstab() -> Vec<FstabLine> {
     let is_on_demand = |line: &FstabLine| line.has("noauto") || line.has("x-systemd.automount");
     let mut lines = fstab::lines();
@@ -39,26 +41,28 @@ pub fn of_fstab() -> Vec<FstabLine> {
     lines
 }
 
+/// The data directory that the settings of the package name.
 pub fn data_of_node() -> PathBuf {
     settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into())
 }
 
-/// This needs no other setting than the two paths, so a mistake in the others does not affect a shutdown.
+/// The cluster of the node. This reads only the settings `data` and `tls`, so that a mistake in the others does not
+/// affect a shutdown.
 pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     let own = DataDirectory::read_identity(&data_of_node())?;
     let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
     Remote::to(client::look_up(&members(&own))?, own.cluster, client::load_keys(keys.as_deref())?, timeout)
 }
 
-/// `own_keys` finds the keys for a line that names none.
+/// The cluster of a line of fstab. `own_keys` finds the certificate directory for a line that names none.
 pub fn cluster_of(
     line: &FstabLine,
     own_keys: impl Fn(&NodeList) -> Option<PathBuf>,
     timeout: Duration,
 ) -> ExitResult<Remote> {
     let export = line.export().map_err(ExitError::failed)?;
-    let keys = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
-    let keys = keys.map(PathBuf::from).or_else(|| own_keys(&export.nodes));
-    let keys = client::load_keys(keys.as_deref())?;
+    let named = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
+    let directory = named.map(PathBuf::from).or_else(|| own_keys(&export.nodes));
+    let keys = client::load_keys(directory.as_deref())?;
     Remote::to(client::look_up(&export.nodes)?, Uuid::nil(), keys, timeout)
 }

@@ -1,4 +1,8 @@
-//! The state of any unit of systemd, and orders that wait for their job.
+//! Reads the state of any unit of systemd, and starts and stops units.
+//!
+//! keelfs restarts services that have lost their mount. That is right for a daemon, but would repeat the work of a
+//! *job*, such as an import that a timer has started. systemd does not make this distinction, so [`Unit`] derives it
+//! from the unit's properties. The tasks that systemd queues, which it also calls jobs, are called *orders* here.
 
 use crate::machine::error::ExitResult;
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
@@ -11,18 +15,19 @@ const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Co
                           ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,Job,\
                           TriggeredBy,Requires,Requisite,UnitFileState";
 
+/// What `systemctl show` says about one unit.
 #[derive(Clone, Debug)]
 pub struct Unit {
     pub name: String,
     /// `active`, `activating`, `inactive`, `failed` and so on.
     pub state: String,
-    /// It has exited without an error, and waits for its next start.
+    /// The unit has exited without an error, and waits for its next start.
     pub repeats_after_success: bool,
-    /// Nothing shows that its owner wants it started again, and a start could repeat its work.
+    /// Nothing shows that the owner wants the unit started again, and a start could repeat its work.
     pub is_job: bool,
-    /// It counts as active, although its command has ended.
+    /// The unit counts as active, although its command has ended.
     pub has_exited: bool,
-    /// Those that start and stop it, as systemd shows them.
+    /// The commands that start and stop the unit, as systemd shows them.
     pub commands: String,
     /// Empty if the unit has no processes.
     pub cgroup: String,
@@ -30,8 +35,9 @@ pub struct Unit {
     pub later: Vec<String>,
     /// The units that systemd stops together with this one.
     pub dependents: Vec<String>,
+    /// The units without which this one cannot start.
     required: Vec<String>,
-    /// An order for it waits for other units.
+    /// An order for this unit waits for other units.
     is_queued: bool,
 }
 
@@ -40,27 +46,30 @@ impl Unit {
         matches!(&*self.state, "active" | "activating" | "reloading")
     }
 
-    /// A unit that stays active after its command holds a state, or a daemon. That state follows what it requires.
+    /// Whether a restart could repeat work that is under way. A job that stays active after its command does not count:
+    /// it stands for a state or a daemon, which should be restarted together with the units that it requires.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }
 
-    /// `None`: the unit is not installed.
+    /// Parses the output of `systemctl show` for one unit. `None`: the unit is not installed.
     fn parse(text: &str) -> Option<Unit> {
         let properties: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once('=')).collect();
         let value = |name: &str| properties.get(name).copied().unwrap_or_default();
         // systemctl quotes a name that contains a backslash, as a shell would.
         let unquoted = |word: &str| word.trim_matches('"').replace(r"\\", r"\");
         let list = |name: &str| value(name).split_whitespace().map(unquoted).collect::<Vec<_>>();
+
         let is_daemon = if value("Type") == "oneshot" {
             // Such a unit starts and stops a daemon that runs elsewhere, as with `docker compose up --detach`.
             value("RemainAfterExit") == "yes" && !value("ExecStop").is_empty()
         } else {
-            // It runs whenever another unit does, not when a person or a timer asks for it.
+            // A daemon runs whenever another unit does, not when a person or a timer asks for it.
             let owners = ["WantedBy", "RequiredBy", "TriggeredBy"].map(list).concat();
             value("UnitFileState").starts_with("enabled")
                 || owners.iter().any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket")))
         };
+
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
@@ -77,7 +86,7 @@ impl Unit {
     }
 }
 
-/// Those of these units that are installed. A template has no state.
+/// The state of those of these units that are installed. Templates, such as `web@.service`, have none.
 pub fn show(names: &[String]) -> ExitResult<Vec<Unit>> {
     let names: Vec<_> = names.iter().filter(|name| !name.contains("@.")).collect();
     if names.is_empty() {
@@ -99,18 +108,20 @@ pub fn is_needed_by_daemon(job: &Unit) -> ExitResult<bool> {
     Ok(dependents.iter().any(|unit| !unit.is_job))
 }
 
-/// Those that have failed, among this unit and all that its start would have to start.
+/// The failed units among this unit and all units that its start would have to start.
 pub fn failed_with_required(name: &str) -> ExitResult<Vec<Unit>> {
     let down = follow(vec![name.into()], |unit| (!unit.runs()).then_some(&unit.required))?;
     Ok(down.into_iter().filter(|unit| unit.state == "failed").collect())
 }
 
-/// These units, and all that `next` leads to. `None` leaves a unit out.
+/// Walks the graph of units from `names`, and returns each unit once. `next` gives the units to visit after a unit, or
+/// `None` to leave that unit out of the result.
 fn follow(mut names: Vec<String>, next: fn(&Unit) -> Option<&Vec<String>>) -> ExitResult<Vec<Unit>> {
     let mut found: Vec<Unit> = Vec::new();
     while !names.is_empty() {
         for unit in show(&std::mem::take(&mut names))? {
-            if let Some(more) = next(&unit).filter(|_| found.iter().all(|known| known.name != unit.name)) {
+            let is_new = found.iter().all(|known| known.name != unit.name);
+            if is_new && let Some(more) = next(&unit) {
                 names.extend_from_slice(more);
                 found.push(unit);
             }
@@ -119,7 +130,8 @@ fn follow(mut names: Vec<String>, next: fn(&Unit) -> Option<&Vec<String>>) -> Ex
     Ok(found)
 }
 
-/// Run `systemctl VERB`. All units are one transaction, so their order holds. After the limit, the jobs continue.
+/// Run `systemctl VERB`, and wait for the result. All units are one transaction, so their order holds. After the limit,
+/// this fails, and systemd continues.
 pub fn order(verb: &str, names: &[String], limit: Duration) -> ExitResult {
     if names.is_empty() {
         return Ok(());
@@ -127,7 +139,7 @@ pub fn order(verb: &str, names: &[String], limit: Duration) -> ExitResult {
     programs::run(Command::new("systemctl").args([verb, "--"]).args(names), limit).map(drop)
 }
 
-/// The same, but without waiting.
+/// Like [`order`], but without waiting.
 pub fn begin(verb: &str, names: &[&str]) -> ExitResult {
     if names.is_empty() {
         return Ok(());
@@ -150,6 +162,7 @@ pub fn abort(name: &str) -> ExitResult {
     begin("stop", &[name])
 }
 
+/// Whether any unit of this machine has failed.
 pub fn has_any_failed() -> bool {
     order("is-failed", &["*".into()], ANSWER_TIMEOUT).is_ok()
 }

@@ -1,4 +1,8 @@
-//! The containers and the listed services of this machine, as cgroup v2 shows them. One mechanism serves all engines.
+//! Finds the *workloads* of this machine, its containers and listed services, and the files that their processes hold.
+//!
+//! When a process has lost a lock or its mount, keelfs must end the whole program, which its supervisor then starts
+//! again. Each container and service has a cgroup, such as `/system.slice/docker-ID.scope`. So cgroup v2 shows which
+//! processes belong together, and can kill them, in the same way for all engines.
 //!
 //! A *container* is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them.
 //! A *listed service* is the cgroup of a service in `/etc/keelfs/containers`, without the containers inside it.
@@ -24,12 +28,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-/// As engines show an id.
+/// The length of a container's id as engines show it.
 const SHORT_ID_DIGITS: usize = 12;
 /// The unit of times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 const DOCKER_CONTAINERS: &str = "/var/lib/docker/containers";
 
+/// A container or a listed service that has processes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
     /// The directory of the cgroup.
@@ -44,7 +49,7 @@ enum Kind {
 }
 
 impl Workload {
-    /// All that have a process. Empty without cgroup v2.
+    /// All workloads that have a process. Empty without cgroup v2.
     pub fn all() -> Vec<Workload> {
         let Some(hierarchy) = Hierarchy::find() else { return Vec::new() };
         let listed = containers::units();
@@ -52,7 +57,7 @@ impl Workload {
         found.into_iter().filter(|workload| !workload.is_protected()).collect()
     }
 
-    /// `pid` may also be that of a thread.
+    /// The workload to which a process belongs. `pid` may also be that of a thread.
     pub fn of_process(pid: u32) -> Option<Workload> {
         Hierarchy::find()?.workload_of(pid, &containers::units()).filter(|workload| !workload.is_protected())
     }
@@ -76,13 +81,14 @@ impl Workload {
         self.container_id().and_then(name_in_docker).is_some()
     }
 
-    /// crun freezes only a cgroup below that of the container.
+    /// Whether the cgroup is frozen, as by `docker pause`. The runtime crun freezes only a cgroup below the
+    /// container's.
     pub fn is_paused(&self) -> bool {
         let is_frozen = |file| fs::read(self.cgroup.join(file)).is_ok_and(|value| value.starts_with(b"1"));
         is_frozen("cgroup.freeze") || is_frozen("container/cgroup.freeze")
     }
 
-    /// Without those of the containers inside it.
+    /// The processes of the workload, without those of the containers inside it.
     pub fn processes(&self) -> Vec<u32> {
         processes_below(&self.cgroup, &|name| container_id(name).is_none())
     }
@@ -123,6 +129,7 @@ impl Workload {
         processes_below(&self.cgroup, &|_| true)
     }
 
+    /// Whether the cgroup contains a process that keelfs must never kill.
     fn is_protected(&self) -> bool {
         let is_keelfs = |pid| [Service::AnyNode, Service::AnyMount].iter().any(|any| Daemon::open(pid, any).is_some());
         // A process of another pid namespace is listed as 0.
@@ -149,6 +156,7 @@ impl fmt::Display for Workload {
     }
 }
 
+/// The name of a container, from Docker's files. `None`: Docker has no such container.
 fn name_in_docker(id: &str) -> Option<String> {
     let text = fs::read(Path::new(DOCKER_CONTAINERS).join(id).join("config.v2.json")).ok()?;
     let settings: serde_json::Value = serde_json::from_slice(&text).ok()?;
@@ -160,6 +168,7 @@ pub fn has_cgroups() -> bool {
     Hierarchy::find().is_some()
 }
 
+/// How many cgroups exist. The number changes when a container or a service starts or ends.
 pub fn cgroup_count() -> Option<u32> {
     let statistics = fs::read_to_string(Hierarchy::find()?.directory.join("cgroup.stat")).ok()?;
     proc::field(&statistics, "nr_descendants")?.parse().ok()
@@ -173,7 +182,8 @@ struct Hierarchy {
 }
 
 impl Hierarchy {
-    /// A mount from outside our cgroup namespace does not count: it does not tell where our cgroups are.
+    /// Finds the mount that shows the most cgroups. A mount from outside our cgroup namespace does not count, because
+    /// it does not tell where our cgroups are.
     fn find() -> Option<Hierarchy> {
         let Table(mut mounts) = Table::own();
         mounts.retain(|mount| mount.fs_type == "cgroup2");
@@ -189,16 +199,19 @@ impl Hierarchy {
     }
 }
 
-/// The workload to which a cgroup belongs.
+/// The cgroup and the kind of the workload to which the cgroup at `path` belongs. `listed` has the listed units.
 fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, Kind)> {
     if path.starts_with("/..") {
         return None;
     }
+    // The cgroup and its ancestors, each with its name, the innermost first.
     let named: Vec<_> = path.ancestors().filter_map(|cgroup| Some((cgroup, cgroup.file_name()?.to_str()?))).collect();
     if let Some((cgroup, id)) = named.iter().find_map(|(cgroup, name)| Some((*cgroup, container_id(name)?))) {
         return Some((cgroup, Kind::Container { id: id.into() }));
     }
-    // Units further down belong to another manager: that of a user, or of a nested machine.
+
+    // The service is the outermost cgroup that is not a slice. Units further down belong to another manager: that of a
+    // user, or of a nested machine.
     let (cgroup, name) = named.iter().rfind(|(_, name)| !name.ends_with(".slice"))?;
     // systemd escapes names that could be those of the kernel's files.
     let unit = name.strip_prefix('_').unwrap_or(name);
@@ -215,9 +228,10 @@ fn is_listed_service(unit: &str, listed: &[String]) -> bool {
     listed.iter().any(|entry| entry == unit || Some(entry) == template.as_ref())
 }
 
-/// `enters` decides by the name of a cgroup whether its processes count.
+/// The processes in a cgroup and below it. `enters` decides by the name of a lower cgroup whether it is searched.
 fn processes_below(cgroup: &Path, enters: &dyn Fn(&str) -> bool) -> Vec<u32> {
-    let (mut processes, mut pending) = (Vec::new(), vec![cgroup.to_owned()]);
+    let mut processes = Vec::new();
+    let mut pending = vec![cgroup.to_owned()];
     while let Some(cgroup) = pending.pop() {
         let text = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
         processes.extend(text.lines().filter_map(|line| line.parse::<u32>().ok()));
@@ -230,11 +244,11 @@ fn processes_below(cgroup: &Path, enters: &dyn Fn(&str) -> bool) -> Vec<u32> {
     processes
 }
 
-/// Something by which a process holds a file system.
+/// Something by which a process holds a file system: a mount, an open file, a mapping, or a directory that it is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Use {
     pub device: Device,
-    /// Leads there from this process, through `/proc`.
+    /// A path through `/proc` by which this process can reach the held file or mount.
     pub link: PathBuf,
     /// The path of a mount, as the process sees it. `None`: a file or a directory.
     pub mount_point: Option<PathBuf>,
@@ -256,7 +270,7 @@ pub fn program_of(pid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&name).trim_end().escape_debug().to_string())
 }
 
-/// `kind` is `net`, for example. `None`: the process has ended.
+/// Identifies a namespace of a process. `kind` is `net`, for example. `None`: the process has ended.
 pub fn namespace_of(pid: u32, kind: &str) -> Option<PathBuf> {
     directory_of(pid).join("ns").join(kind).read_link().ok()
 }
@@ -278,15 +292,16 @@ pub fn mounts_of(pid: u32) -> Vec<Use> {
 /// The files and directories of this live mount that a process has as volumes. A volume stays with its inode, even if a
 /// restore gives the path to another inode.
 pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
-    let mut table = table_of(pid).0;
-    // In `.snapshots`, the kernel has other numbers than the cluster.
-    table.retain(|mount| {
-        mount.device == device && mount.root.iter().all(|name| name.as_encoded_bytes() != SNAPSHOTS_NAME)
-    });
-    let is_live = |volume: &Use| table.iter().any(|mount| volume.mount_point.as_ref() == Some(&mount.path));
+    // In `.snapshots`, the kernel has other inode numbers than the cluster.
+    let is_in_snapshots = |mount: &MountInfo| mount.root.iter().any(|name| name.as_encoded_bytes() == SNAPSHOTS_NAME);
+    let Table(mut live) = table_of(pid);
+    live.retain(|mount| mount.device == device && !is_in_snapshots(mount));
+    let is_live = |volume: &Use| live.iter().any(|mount| volume.mount_point.as_ref() == Some(&mount.path));
+
+    // A volume inside another one is left out, because the lookup of its path would be a request to the mount.
     let mounts = mounts_of(pid);
-    // The lookup of such a path would be a request.
     let is_nested = |volume: &Use| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));
+
     let of_machine = mounts_of(std::process::id());
     let volumes = mounts.iter().filter(|mount| is_live(mount) && !is_nested(mount) && !mount.mirrors(&of_machine));
     let found = volumes.filter_map(|volume| statx(CWD, &volume.link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok());
@@ -299,30 +314,37 @@ pub fn files_of(pid: u32) -> Vec<Use> {
     let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten().map(|entry| entry.path());
     let links = [process.join("root"), process.join("cwd")].into_iter().chain(open);
     let files = links.filter_map(|link| Some((device_of(&link)?, link)));
+
     let maps = fs::read(process.join("maps")).unwrap_or_default();
     let maps = String::from_utf8_lossy(&maps);
     let mappings = maps.lines().filter_map(|line| mapping(pid, line));
     files.chain(mappings).map(|(device, link)| Use { device, link, mount_point: None }).collect()
 }
 
-/// procfs would fail for all mappings if one path is not UTF-8. A line:
-/// `00400000-00452000 r-xp 00000000 08:02 173521 /usr/bin/program`
+/// The device of a mapped file, and the link to that file, from a line of `/proc/PID/maps` such as
+/// `00400000-00452000 r-xp 00000000 08:02 173521 /usr/bin/program`. `None` for a mapping without a file.
+///
+/// The crate procfs is not used, because it would fail for all mappings if one path is not UTF-8.
 fn mapping(pid: u32, line: &str) -> Option<(Device, PathBuf)> {
     let mut fields = line.split(' ');
     let (start, end) = fields.next()?.split_once('-')?;
     let (major, minor) = fields.nth(2)?.split_once(':')?;
     let device = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
-    let (start, end) = (start.trim_start_matches('0'), end.trim_start_matches('0'));
+
+    // The names in `map_files` have no leading zeros.
+    let start = start.trim_start_matches('0');
+    let end = end.trim_start_matches('0');
     (device != (0, 0)).then(|| (device, format!("/proc/{pid}/map_files/{start}-{end}").into()))
 }
 
-/// Uses only what the kernel has in memory about the last part of the path.
+/// The device of the file at a path. For the last part of the path, this uses only what the kernel has in memory.
 pub fn device_of(path: &Path) -> Option<Device> {
     let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT, StatxFlags::empty()).ok()?;
     Some((found.stx_dev_major, found.stx_dev_minor))
 }
 
-/// Once the first thread of a process has ended, only the other threads show its files and mounts.
+/// The directory in `/proc` that shows the files and mounts of a process. Once the first thread of the process has
+/// ended, that is the directory of another thread.
 fn directory_of(pid: u32) -> PathBuf {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let has_ended = |thread: &Path| thread.join("ns/mnt").read_link().is_err();
@@ -333,6 +355,7 @@ fn directory_of(pid: u32) -> PathBuf {
     threads.find(|thread| !has_ended(thread)).unwrap_or(process)
 }
 
+/// When a process has started, as time since the boot.
 fn start_of(pid: u32) -> Option<Duration> {
     let ticks = Stat::from_file(format!("/proc/{pid}/stat")).ok()?.starttime;
     Some(Duration::from_millis(ticks * TICK.as_millis() as u64))

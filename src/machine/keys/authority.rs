@@ -1,4 +1,8 @@
-//! The authority's record of invited keys: `invited/NAME/ID.pem`. It keeps their certificates, and never a private key.
+//! The directory of the cluster's CA on this machine.
+//!
+//! Besides the CA's own key, the directory has a copy of each certificate that was issued for an invitation, as
+//! `invited/NAME/ID.pem`. So a certificate can be revoked by its name. The private key that belongs to such a
+//! certificate is never kept.
 
 use super::invitation::NAME;
 use crate::durable;
@@ -12,41 +16,49 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// The directory of an authority that has the certificates of the keys, as `NAME/ID.pem`.
+/// The subdirectory that has the issued certificates, as `NAME/ID.pem`.
 const INVITED: &str = "invited";
-const DRAFT: &str = ".keelfs-draft";
+/// The name of a [`Draft`] until it is complete.
+const STAGING_NAME: &str = ".keelfs-draft";
 
+/// The directory of a CA. It need not exist.
 pub struct Authority<'a>(pub &'a Path);
 
 impl Authority<'_> {
-    pub fn exists(&self) -> bool {
-        self.0.join("ca-key.pem").exists()
+    pub fn directory(&self) -> &Path {
+        self.0
     }
 
-    /// The first of `key-1`, `key-2`, … that neither this copy of the authority nor the cluster knows.
+    pub fn exists(&self) -> bool {
+        self.directory().join("ca-key.pem").exists()
+    }
+
+    /// The first of `key-1`, `key-2`, … that neither this copy of the CA nor the cluster knows.
     pub fn unused_name(&self, ledger: &Ledger) -> String {
         let is_unused = |name: &String| {
-            !self.0.join(INVITED).join(name).exists() && ledger.invited().all(|key| key.invitation.name != *name)
+            let is_recorded = self.directory().join(INVITED).join(name).exists();
+            !is_recorded && ledger.invited().all(|key| key.invitation.name != *name)
         };
         (1..u32::MAX).map(|number| format!("key-{number}")).find(is_unused).unwrap_or_default()
     }
 
-    /// Create keys in an empty directory, and record them. Returns the path of the recorded certificate.
+    /// Issue a certificate into the empty directory `to`, and record it. With a `limit`, it is a scoped certificate.
+    /// Returns the path of the recorded copy.
     pub fn issue(&self, name: &str, role: Role, limit: Option<&Limit>, to: &Path) -> ExitResult<PathBuf> {
         match limit {
-            Some(limit) => keys::issue_limited(self.0, to, limit)?,
-            None => keys::issue(self.0, to, role)?,
+            Some(limit) => keys::issue_limited(self.directory(), to, limit)?,
+            None => keys::issue(self.directory(), to, role)?,
         }
-        let certificate = record(self.0, name, to)?;
+        let certificate = record(self.directory(), name, to)?;
         durable::replace(&to.join(NAME), name.as_bytes(), 0o600)
             .context(|| format!("cannot write to {}", to.display()))?;
         Ok(certificate)
     }
 
-    /// The names with their certificates. A name has several if it was invited again.
+    /// The name and the path of each recorded certificate. A name has several if it was invited again.
     pub fn invited(&self) -> ExitResult<Vec<(String, PathBuf)>> {
         let mut all = Vec::new();
-        for directory in entries(&self.0.join(INVITED))? {
+        for directory in entries(&self.directory().join(INVITED))? {
             let name = directory.file_name().unwrap_or_default().to_string_lossy();
             let files = entries(&directory)?
                 .into_iter()
@@ -58,7 +70,7 @@ impl Authority<'_> {
     }
 }
 
-/// A missing directory has none.
+/// The paths in a directory. A missing directory counts as empty.
 pub fn entries(directory: &Path) -> ExitResult<Vec<PathBuf>> {
     match fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()) {
         Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -66,20 +78,22 @@ pub fn entries(directory: &Path) -> ExitResult<Vec<PathBuf>> {
     }
 }
 
-/// A private directory that appears at its path complete, or not at all.
+/// A private directory that is filled beside its target path, and then renamed. So it appears there complete, or not at
+/// all. If it is dropped before that, it is deleted.
 pub struct Draft {
     directory: TempDir,
     target: PathBuf,
 }
 
 impl Draft {
-    /// Deletes the draft of a process that was killed, which may contain a key. So the caller must keep others out.
+    /// Creates an empty directory beside `target`. Its name is always the same, so that this deletes the directory of a
+    /// process that was killed, which may contain a private key. So the caller must keep other processes out.
     pub fn of(target: &Path) -> ExitResult<Draft> {
         let parent = target.parent().unwrap_or(target);
-        // If it stays, the creation fails.
-        let _ = fs::remove_dir_all(parent.join(DRAFT));
+        // If the old directory stays, the creation below fails.
+        let _ = fs::remove_dir_all(parent.join(STAGING_NAME));
         let mut builder = tempfile::Builder::new();
-        builder.prefix(DRAFT).rand_bytes(0).permissions(Permissions::from_mode(0o700));
+        builder.prefix(STAGING_NAME).rand_bytes(0).permissions(Permissions::from_mode(0o700));
         let directory = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
         Ok(Draft {
             directory: directory.context(|| format!("cannot write to {}", parent.display()))?,
@@ -91,31 +105,32 @@ impl Draft {
         self.directory.path()
     }
 
-    /// Replaces an existing directory in one step, and deletes it.
+    /// Replaces the existing target in one step, and deletes the old directory.
     pub fn exchange(self) -> ExitResult {
         let what = || format!("cannot replace {}", self.target.display());
         renameat_with(CWD, self.path(), CWD, &self.target, RenameFlags::EXCHANGE).context(what)?;
         durable::sync_name(&self.target).context(what)
     }
 
-    /// Replaces only an empty directory.
+    /// Renames the directory to its target, which must be missing or empty.
     pub fn install(self) -> ExitResult {
         let renamed = fs::rename(self.path(), &self.target).and_then(|()| durable::sync_name(&self.target));
         renamed.context(|| format!("cannot create {}", self.target.display()))
     }
 }
 
-/// Keep the certificate of new keys in the authority, where `keelfs invite` finds it. Returns its path.
+/// Copy the certificate of the directory `keys` to the CA, where `keelfs invite` finds it. Returns the copy's path.
 pub fn record(authority: &Path, name: &str, keys: &Path) -> ExitResult<PathBuf> {
+    write_record(authority, name, keys).context(|| format!("cannot record the certificate in {}", authority.display()))
+}
+
+fn write_record(authority: &Path, name: &str, keys: &Path) -> io::Result<PathBuf> {
     let all = authority.join(INVITED);
     let directory = all.join(name);
     let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
-    let write = || {
-        fs::create_dir_all(&directory)?;
-        durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
-        durable::sync_name(&directory)?;
-        durable::sync_name(&all)
-    };
-    write().context(|| format!("cannot record the certificate in {}", authority.display()))?;
+    fs::create_dir_all(&directory)?;
+    durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
+    durable::sync_name(&directory)?;
+    durable::sync_name(&all)?;
     Ok(file)
 }

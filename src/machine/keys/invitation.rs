@@ -1,4 +1,8 @@
-//! An invitation: one line with a mark, JSON in base64, and a checksum. It is a secret, so no message quotes it.
+//! The text of an invitation, with which one machine joins a cluster.
+//!
+//! `keelfs invite` prints it, a person or a pipe carries it to the new machine, and `keelfs setup --invitation` reads
+//! it. It is one line, `keelfs-invitation-1:BASE64:CHECKSUM`, where the base64 encodes an [`Invitation`] as JSON. It
+//! contains the private key of the new machine, so no message may quote it.
 
 use super::paste;
 use crate::durable;
@@ -16,16 +20,18 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
 const MARK: &str = "keelfs-invitation-1:";
-/// With the longest list of revoked keys, it has 1.4 MiB.
+/// The most input that is read. With the longest list of revoked certificates, an invitation has 1.4 MiB.
 const BYTES_MAX: u64 = 8 << 20;
-/// The file beside the keys that has their name.
+/// The file in a certificate directory that has the certificate's name.
 pub const NAME: &str = "name";
+/// The files of a certificate directory.
 const FILES: [&str; 5] = ["key.pem", "cert.pem", "ca.pem", "revoked.pem", NAME];
 
-/// Why an input is no invitation.
+// The reasons why an input is not an invitation.
 const ABSENT: &str = "the input contains none; pass on the output of `keelfs invite`";
 const DAMAGED: &str = "it is truncated or changed; copy all of it, or create a new one with `keelfs invite`";
 
+/// All that a new machine needs: where the cluster is, and a certificate that the cluster accepts.
 #[derive(Serialize, Deserialize)]
 pub struct Invitation {
     pub cluster: Uuid,
@@ -39,10 +45,12 @@ pub struct Invitation {
     /// The new node is a witness.
     #[serde(default)]
     pub witness: bool,
+    /// The name and the content of each file of the new certificate directory.
     files: BTreeMap<String, String>,
 }
 
 impl Invitation {
+    /// An invitation that carries the certificate directory `keys`.
     pub fn new(cluster: Uuid, nodes: Vec<NodeAddress>, keys: &Path) -> ExitResult<Invitation> {
         let mut files = BTreeMap::new();
         for name in FILES {
@@ -56,7 +64,7 @@ impl Invitation {
         Ok(Invitation { cluster, nodes, containers, options: String::new(), witness: false, files })
     }
 
-    /// The new machine must trust all authorities that the cluster trusts, not only the one that invites it.
+    /// Makes the new machine trust all CAs that `keys` trusts. The cluster may have others than the inviting one.
     pub fn trust_as(&mut self, keys: &Keys) {
         self.files.insert("ca.pem".into(), keys.authorities());
     }
@@ -66,6 +74,7 @@ impl Invitation {
         format!("{MARK}{text}:{}", checksum(&text))
     }
 
+    /// Reads an invitation from a file, or from standard input if the path is `-`.
     pub fn read(from: &Path) -> ExitResult<Invitation> {
         if from.to_string_lossy().contains(MARK) {
             return Err(ExitError::usage(
@@ -83,7 +92,8 @@ impl Invitation {
         Invitation::decode(&bytes).context(|| "cannot use the invitation".into())
     }
 
-    /// Terminals and editors break the line, add text around it, and save it as UTF-16.
+    /// Finds the invitation in an input. Terminals and editors break the line, add text around it, and save it as
+    /// UTF-16. So this ignores all but visible ASCII characters, and all text before the mark and after the checksum.
     fn decode(bytes: &[u8]) -> Result<Invitation, &'static str> {
         let all: String = bytes.iter().copied().filter(u8::is_ascii_graphic).map(char::from).collect();
         let (_, rest) = all.split_once(MARK).ok_or(ABSENT)?;
@@ -95,6 +105,7 @@ impl Invitation {
         serde_json::from_slice(&json).map_err(|_| DAMAGED)
     }
 
+    /// Writes the files of the certificate directory.
     pub fn write_keys(&self, directory: &Path) -> ExitResult {
         let what = || format!("cannot write the certificate to {}", directory.display());
         // Only the known names: an invitation must not choose the paths that root writes.

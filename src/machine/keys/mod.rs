@@ -1,4 +1,11 @@
-//! The management of keys: the authority on this machine, its invitations, and their revocation.
+//! The management of certificates: the CA on this machine, its invitations, and their revocation.
+//!
+//! For example, `keelfs invite` issues a certificate named `key-2` ([`invite`]), and prints it as one line
+//! ([`invitation`]), which the new machine reads. If that machine is lost, its certificate is revoked by that name
+//! ([`revoke`]).
+//!
+//! Each name is recorded twice: in the CA's directory ([`authority`]), and in the ledger of the nodes ([`registry`]).
+//! So a revocation works from another copy of the CA, and can also be prepared while no node responds.
 
 pub mod authority;
 pub mod invitation;

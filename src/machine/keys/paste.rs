@@ -7,18 +7,20 @@ use std::io::{Result, stdin};
 
 /// After so long without input, a paste has ended.
 const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 500_000_000 };
-/// So many pauses are left to a program at the other end of a pipe, before a person is assumed there.
+/// Without a terminal, a program may be about to write to the pipe. After so many pauses without any input, a person is
+/// assumed instead, and gets the prompt.
 const PAUSES_BEFORE_PROMPT: u32 = 8;
 const PROMPT: &str = "waiting for the invitation: paste the output of `keelfs invite`, and press Enter";
 /// Ctrl-C and Ctrl-D.
 const END_KEYS: [u8; 2] = [3, 4];
 
-/// Read until the input ends, or pauses when it is complete.
+/// Read until the input ends, or until it pauses and `is_complete` accepts what has arrived.
 pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>> {
     let terminal = Terminal::prepare()?;
     if terminal.is_some() {
         warn(&format!("{PROMPT}. It is not shown"));
     }
+
     let mut bytes = Vec::new();
     let mut pauses = 0;
     while (bytes.len() as u64) < bytes_max {
@@ -33,11 +35,14 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
             }
             continue;
         }
+
         pauses = 0;
         let mut buffer = [0; 4096];
         let count = rustix::io::read(stdin(), &mut buffer)?;
         bytes.extend(&buffer[..count]);
-        if count == 0 || (terminal.is_some() && buffer.iter().any(|byte| END_KEYS.contains(byte))) {
+        // The prepared terminal passes Ctrl-C and Ctrl-D on as ordinary bytes.
+        let has_end_key = terminal.is_some() && buffer.iter().any(|byte| END_KEYS.contains(byte));
+        if count == 0 || has_end_key {
             break;
         }
     }
@@ -48,7 +53,8 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
 struct Terminal(Termios);
 
 impl Terminal {
-    /// By default, a terminal would show the secret, and cut its line after 4095 bytes. `None`: there is no terminal.
+    /// Turns off echo, line editing and signal keys. By default, a terminal would show the secret, and cut its line
+    /// after 4095 bytes. `None`: standard input is not a terminal.
     fn prepare() -> Result<Option<Terminal>> {
         let Ok(before) = tcgetattr(stdin()) else { return Ok(None) };
         let mut modes = before.clone();

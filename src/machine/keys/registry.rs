@@ -1,7 +1,10 @@
-//! The [ledger](Ledger) as `keelfs invite` sees it: all that the running nodes and this copy of the authority know.
+//! The [ledger](Ledger) as `keelfs invite` sees it: all that the running nodes and this copy of the CA know.
 //!
-//! Each run also gives the nodes what only the authority knows. So the records of earlier releases reach the cluster,
-//! and so does a revocation that was made without a connection.
+//! The ledger is not replicated by Raft. So this module asks each node for its copy, merges the copies, and sends each
+//! new entry to each node.
+//!
+//! Each run also gives the nodes what only the CA knows. So the records of earlier releases reach the cluster, and so
+//! does a revocation that was made without a connection.
 
 use super::authority::Authority;
 use crate::machine::console::warn;
@@ -17,44 +20,49 @@ use std::time::{Duration, Instant};
 /// How long a node may take for one request, which includes a sync of its disk.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
+/// The merged ledger, and the nodes that get its new entries.
 pub struct Registry {
     pub ledger: Ledger,
     /// Empty if no cluster was asked.
     pub nodes: Vec<AskedNode>,
 }
 
+/// A member that was asked for its ledger.
 pub struct AskedNode {
     pub id: NodeId,
+    /// The short form of the address, for messages.
     pub name: String,
     pub address: String,
     pub is_voter: bool,
-    /// `Err`: the first request to the node that has failed. It gets no further one.
+    /// `Err`: why a request to the node has failed. The node gets no further request.
     pub contact: Result<Contact, GossipError>,
 }
 
+/// The connection to a node that has answered.
 pub struct Contact {
     link: Link,
-    /// The key with which the node runs.
+    /// The serial number of the certificate with which the node runs.
     pub serial: Serial,
 }
 
 impl Registry {
-    /// What the authority alone knows.
+    /// What the CA alone knows.
     pub async fn of_authority(authority: &Authority<'_>) -> ExitResult<Registry> {
-        let mut registry = Registry { ledger: ledger_of(authority.0)?, nodes: Vec::new() };
+        let mut registry = Registry { ledger: ledger_of(authority.directory())?, nodes: Vec::new() };
         registry.import(authority).await?;
         Ok(registry)
     }
 
-    /// What the nodes alone know. `None`: they have no keys.
+    /// What the nodes alone know. `None`: the cluster uses no certificates.
     pub async fn of_nodes(remote: &Remote) -> ExitResult<Option<Registry>> {
         let roster = remote.roster().await?;
         let Some(keys) = remote.keys() else { return Ok(None) };
+        // Each answer is merged into the ledger of `keys`.
         let nodes = join_all(roster.nodes.iter().map(|(id, member)| AskedNode::ask(remote, keys, *id, member))).await;
         Ok(Some(Registry { ledger: Ledger::clone(&keys.ledger()), nodes }))
     }
 
-    /// The authority may be missing.
+    /// What the nodes know, together with the CA if this machine has it.
     pub async fn of_cluster(remote: &Remote, authority: &Authority<'_>) -> ExitResult<Registry> {
         let Some(mut registry) = Registry::of_nodes(remote).await? else {
             return Registry::of_authority(authority).await;
@@ -65,28 +73,31 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Add the revoked and the invited keys of the authority.
+    /// Add the CA's revocations and invitations, and send them to the nodes.
     pub async fn import(&mut self, authority: &Authority<'_>) -> ExitResult {
-        let own = ledger_of(authority.0)?;
+        let own = ledger_of(authority.directory())?;
         if !own.shares_authority(&self.ledger) {
             return Err(ExitError::failed(format!(
                 "the cluster does not trust the CA in {}: name the right one with --authority, or introduce \
                  this one (docs/keys.md)",
-                authority.0.display()
+                authority.directory().display()
             )));
         }
+
         for list in own.entries(Scope::Revocations) {
-            // Also if the ledger has the list already: it may be from the files of this machine alone.
+            // Send the list even if the ledger has it already: the ledger may have it only from this machine's files.
             self.tell(&list).await;
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
         }
         for (name, certificate) in authority.invited()? {
-            self.record(&name, invitation_entry(&name, &certificate, false)?).await;
+            let is_tracked = false;
+            self.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
         }
         Ok(())
     }
 
-    /// Add an invitation. Its keys work without the record, so a failure is only a warning.
+    /// Add an invitation, and send it to the nodes if it is new. The certificate works without this record, so a
+    /// failure is only a warning.
     pub async fn record(&mut self, name: &str, invitation: Entry) {
         match self.ledger.add(invitation.clone()) {
             Ok(true) => self.tell(&invitation).await,
@@ -95,14 +106,17 @@ impl Registry {
         }
     }
 
+    /// Send an entry to all nodes.
     async fn tell(&mut self, entry: &Entry) {
         join_all(self.nodes.iter_mut().map(|node| node.tell(entry.clone()))).await;
     }
 
+    /// Whether a node runs a release that has no ledger.
     pub fn has_old_nodes(&self) -> bool {
         self.nodes.iter().any(|node| matches!(node.contact, Err(GossipError::Unsupported)))
     }
 
+    /// Whether `counts` holds for more than half of the voters.
     pub fn is_majority(&self, counts: impl Fn(&AskedNode) -> bool) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.is_voter);
         voters().filter(|node| counts(node)).count() > voters().count() / 2
@@ -110,12 +124,14 @@ impl Registry {
 }
 
 impl AskedNode {
+    /// Asks a member for its ledger, and merges the answer into the ledger of `keys`.
     async fn ask(remote: &Remote, keys: &Keys, id: NodeId, entry: &RosterEntry) -> AskedNode {
         let address: Result<NodeAddress, _> = entry.member.address.parse();
         let name = address.as_ref().map_or(entry.member.address.clone(), NodeAddress::short);
         let contact = async {
-            let address = address.map_err(GossipError::NoResponse)?.looked_up().await;
-            let link = remote.client().link_to(address.map_err(|why| GossipError::NoResponse(why.to_string()))?);
+            let resolved = address.map_err(GossipError::NoResponse)?.looked_up().await;
+            let resolved = resolved.map_err(|why| GossipError::NoResponse(why.to_string()))?;
+            let link = remote.client().link_to(resolved);
             let serial = gossip::learn(&link, keys, Scope::All, Instant::now() + ANSWER_TIME).await?;
             Ok(Contact { link, serial })
         };

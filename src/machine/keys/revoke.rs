@@ -1,4 +1,10 @@
-//! Revokes keys by their name, and delivers the revocation to the nodes.
+//! Revokes certificates by their name, and delivers the revocation to the nodes.
+//!
+//! For example, the machine `keel3` is stolen. The CA adds the certificates of that name to its signed list of revoked
+//! certificates. Each node that gets the list refuses them from then on.
+//!
+//! Nothing undoes a revocation. So it is refused if it would lock out this command, or cost the cluster its majority.
+//! If no node can be reached, the CA's list is still written, and the error says how to deliver it.
 
 use super::authority::Authority;
 use super::registry::{AskedNode, Registry};
@@ -11,53 +17,51 @@ use crate::net::gossip::GossipError;
 use crate::net::keys::{Ledger, Serial, revoke_serials};
 use std::path::{Path, PathBuf};
 
+/// The result of a revocation that has reached the cluster.
 pub struct Revocation {
-    /// The authority's list of revoked keys.
+    /// The CA's list of revoked certificates.
     pub list: PathBuf,
-    /// How many keys are on the list.
+    /// How many certificates are on the list.
     pub count: usize,
-    /// The names of the nodes that have stored the list.
+    /// The names of the nodes that have stored the list, and so refuse the certificates.
     pub refusing: Vec<String>,
     /// Whether a node runs a release that does not take the list.
     pub has_old_nodes: bool,
 }
 
-/// If no cluster was found, the keys are still revoked in the authority.
+/// Revokes all certificates with this name. If no cluster was found, they are still revoked in the CA.
 pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
+    // Learn what the nodes know, or else why they cannot be asked.
     let (readiness, of_cluster) = match &remote {
-        Ok(remote) => {
-            let readiness = async { Some(remote.readiness(&remote.roster().await.ok()?).await) };
-            tokio::join!(readiness, Registry::of_cluster(remote, authority))
-        }
+        Ok(remote) => tokio::join!(readiness_of(remote), Registry::of_cluster(remote, authority)),
         Err(error) => (None, Err(error.clone())),
     };
-    let (mut registry, unreached) = match of_cluster {
+    let (mut registry, why_unreached) = match of_cluster {
         Ok(registry) if registry.nodes.is_empty() => {
             (registry, Some("no node was asked, because this command has no certificate".into()))
         }
         Ok(registry) => (registry, None),
-        // The authority may be kept on a machine that knows no cluster.
+        // The CA may be kept on a machine that knows no cluster.
         Err(ExitError { exit: Exit::Usage | Exit::Unavailable, message }) => {
             (Registry::of_authority(authority).await?, Some(message))
         }
         Err(error) => return Err(error),
     };
-    if let Some(cause) = &unreached {
+    if let Some(cause) = &why_unreached {
         warn(cause);
     }
-    let serials = keys_named(&registry.ledger, name);
+
+    // Revoke the certificates in the CA.
+    let serials = serials_named(&registry.ledger, name);
     let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
-    let checked = check(&registry, &readiness.unwrap_or_default(), &serials, own);
+    let checked = check_safe(&registry, &readiness.unwrap_or_default(), &serials, own);
     checked.map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
-    let (list, count) = revoke_serials(authority.0, &serials, &registry.ledger)?;
-    let undelivered = || {
-        let why =
-            format!("no node has the revocation. {}; or repeat this when you reach them", how_to_install(&list, count));
-        Err(ExitError::new(Exit::Unavailable, why))
-    };
-    if unreached.is_some() {
-        return undelivered();
+    let (list, count) = revoke_serials(authority.directory(), &serials, &registry.ledger)?;
+    if why_unreached.is_some() {
+        return Err(undelivered(&list, count));
     }
+
+    // Deliver the new list: an import sends the CA's revocations to the nodes.
     warn_of_running_nodes(&registry, &serials);
     registry.import(authority).await?;
     check_delivery(&registry, name)?;
@@ -65,13 +69,24 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     let refusing: Vec<_> =
         registry.nodes.iter().filter(|node| node.contact.is_ok()).map(|node| node.name.clone()).collect();
     if refusing.is_empty() {
-        return undelivered();
+        return Err(undelivered(&list, count));
     }
     Ok(Revocation { list, count, refusing, has_old_nodes: registry.has_old_nodes() })
 }
 
-/// The keys that were invited under this name, and those with which a node on this host has run.
-fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
+async fn readiness_of(remote: &Remote) -> Option<Readiness> {
+    let roster = remote.roster().await.ok()?;
+    Some(remote.readiness(&roster).await)
+}
+
+fn undelivered(list: &Path, count: usize) -> ExitError {
+    let why =
+        format!("no node has the revocation. {}; or repeat this when you reach them", how_to_install(list, count));
+    ExitError::new(Exit::Unavailable, why)
+}
+
+/// The certificates that were invited under this name, and those with which a node has run on a host of this name.
+fn serials_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
     let invited = ledger.invited().filter(|key| key.invitation.name == name).map(|key| &key.holder.serial);
     let of_node = ledger.keys_of_nodes().filter(|(_, node)| is_called(node, name)).map(|(serial, _)| serial);
     invited.chain(of_node).cloned().collect()
@@ -81,12 +96,20 @@ fn is_called(address: &str, name: &str) -> bool {
     address.parse().is_ok_and(|address: NodeAddress| address.is_called(name))
 }
 
-/// Nothing undoes a revocation, so it must not lock the administrator out.
-fn check(registry: &Registry, readiness: &Readiness, serials: &[Serial], own: Option<Serial>) -> Result<(), String> {
+/// Fails if there is nothing to revoke, or if the revocation would lock the administrator out. `own` is the certificate
+/// of this command.
+fn check_safe(
+    registry: &Registry,
+    readiness: &Readiness,
+    serials: &[Serial],
+    own: Option<Serial>,
+) -> Result<(), String> {
     let stays = |node: &AskedNode| runs(node) && !runs_with(node, serials);
     let is_revoked = |id| registry.nodes.iter().any(|node| node.id == id && runs_with(node, serials));
+    // Reads need a majority that runs. Changes need a majority that is ready, too.
     let stops_reads = registry.is_majority(runs) && !registry.is_majority(stays);
     let stops_changes = readiness.has_majority() && !readiness.has_majority_without(is_revoked);
+
     if serials.is_empty() {
         Err("no certificate has this name; see `keelfs invite --list`, and for older nodes `keelfs member list`".into())
     } else if own.is_some_and(|own| serials.contains(&own)) {
@@ -99,7 +122,8 @@ fn check(registry: &Registry, readiness: &Readiness, serials: &[Serial], own: Op
     }
 }
 
-/// A node that has moved still has the keys of its former host. That is no reason to refuse: a thief could move a node too.
+/// Warns of each node that runs with a revoked certificate, as a node does that has moved from the named host. That is
+/// no reason to refuse the revocation, because a thief could move a node too.
 fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
     for node in &registry.nodes {
         if runs_with(node, serials) {
@@ -112,6 +136,7 @@ fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
     }
 }
 
+/// Whether the node runs with one of these certificates.
 fn runs_with(node: &AskedNode, serials: &[Serial]) -> bool {
     node.contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial))
 }
@@ -120,6 +145,7 @@ fn runs(node: &AskedNode) -> bool {
     !matches!(node.contact, Err(GossipError::NoResponse(_)))
 }
 
+/// Warns of each node that has not got the revocation. Fails if a node could not store it, or only a minority runs.
 fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     for AskedNode { name, address, contact, .. } in &registry.nodes {
         match contact {
@@ -145,7 +171,7 @@ fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     Ok(())
 }
 
-/// What to do with a list of so many revoked keys.
+/// The advice on how to deliver by hand a list that has `count` revoked certificates.
 pub fn how_to_install(list: &Path, count: usize) -> String {
     let keys = if count == 1 { "1 revoked certificate".into() } else { format!("{count} revoked certificates") };
     let list = list.display();

@@ -9,10 +9,10 @@ use rustix::process::{Pid, Signal, kill_process};
 pub struct Process {
     pub pid: i32,
     pub parent: i32,
-    /// This and the sid are 0 if they began in another pid namespace.
+    /// The ids of the process group and the process session. Each is 0 if it began in another pid namespace.
     pub group: i32,
     pub sid: i32,
-    /// The signal that has stopped it; 0 if that is unknown.
+    /// The signal that has stopped the process, or 0 if the signal is unknown. `None`: the process is not stopped.
     pub stopped_by: Option<i32>,
 }
 
@@ -28,20 +28,29 @@ pub fn own_pid() -> i32 {
     std::process::id() as i32
 }
 
+pub fn own_sid() -> i32 {
+    sid_of(0)
+}
+
+/// The id of the process session of a process.
 pub fn sid_of(pid: i32) -> i32 {
     // SAFETY: the call takes only a number.
     unsafe { libc::getsid(pid) }
 }
 
-/// An error would mean that the process has ended, or belongs to another user.
+/// Sends a signal, and ignores errors: they mean that the process has ended, or belongs to another user.
 pub fn send(pid: i32, signal: Signal) {
-    let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
+    if let Some(pid) = Pid::from_raw(pid) {
+        let _ = kill_process(pid, signal);
+    }
 }
 
-/// Parents come first. A process that does not count hides its own descendants too.
+/// The descendants of this process, each after its parent. A process for which `counts` is false is left out, together
+/// with its own descendants.
 pub fn descendants(counts: impl Fn(i32) -> bool) -> Vec<Process> {
     let pids = proc::processes().map(|pid| pid as i32).filter(|pid| counts(*pid));
-    let (mut all, mut found): (Vec<Process>, Vec<Process>) = (pids.filter_map(Process::read).collect(), Vec::new());
+    let mut all: Vec<Process> = pids.filter_map(Process::read).collect();
+    let mut found = Vec::new();
     let mut parents = vec![own_pid()];
     while let Some(parent) = parents.pop() {
         for child in all.extract_if(.., |process| process.parent == parent) {

@@ -39,12 +39,10 @@ const LOG_LINES: usize = 3;
 
 /// The mount's process.
 enum Served {
+    /// The process was running already.
     Found(Daemon),
-    /// `log_from`: where the output of this start begins in the log.
-    Started {
-        child: Child,
-        log_from: u64,
-    },
+    /// This node has started the process. `log_from`: where the output of this start begins in the log.
+    Started { child: Child, log_from: u64 },
 }
 
 impl Served {
@@ -56,17 +54,18 @@ impl Served {
     }
 }
 
-/// What the node last knew of its mount.
+/// What the node knows of its latest attempt to mount, for the node's status.
 struct LastAttempt {
-    /// Without symlinks, once they are resolved.
+    /// The mount point. Its symlinks are resolved once an attempt has got that far.
     path: PathBuf,
-    /// `None`: it has ended.
+    /// `None`: the mount's process has ended.
     process: Option<MountProcess>,
+    /// Why the mount has ended, or could not be started.
     error: Option<String>,
 }
 
 impl LastAttempt {
-    /// Somebody else may have mounted the directory since the attempt.
+    /// The state of the mount now. Somebody else may have mounted the directory since the attempt.
     fn check(&mut self) -> OwnMount {
         let mount = mounted_at(&self.path);
         if mount.as_ref().is_some_and(is_announced) {
@@ -81,12 +80,12 @@ impl LastAttempt {
 /// What to mount, and how.
 #[derive(Clone, Debug)]
 pub struct NodeMount {
-    /// Absolute.
+    /// The mount point, as an absolute path.
     pub path: PathBuf,
     pub cluster: Uuid,
     /// Addresses of the nodes; first that of the node beside this mount.
     pub nodes: Vec<String>,
-    /// Directory of the mount's keys.
+    /// The certificate directory of the mount.
     pub keys: Option<PathBuf>,
     /// The arguments of `-o`.
     pub options: Vec<String>,
@@ -102,7 +101,10 @@ impl NodeMount {
         if !is_automounted(&self.path) {
             self.close_directory()?;
         }
-        let (nodes, cluster, options) = (self.nodes.join(","), self.cluster.to_string(), self.options.join(","));
+
+        let nodes = self.nodes.join(",");
+        let cluster = self.cluster.to_string();
+        let options = self.options.join(",");
         let mut argv: Vec<&OsStr> = ["mount", "--own-session", &nodes].map(OsStr::new).into();
         argv.push(self.path.as_os_str());
         argv.extend(["--cluster", &cluster, "--at-once", "--source", "keelfs"].map(OsStr::new));
@@ -115,6 +117,7 @@ impl NodeMount {
         Detached { argv, log: self.log.as_deref() }.start()
     }
 
+    /// Create the mount point if necessary, and [close](super::guard) it to programs while nothing is mounted.
     fn close_directory(&self) -> ExitResult {
         if points::found(&self.path) == Found::Nothing {
             std::fs::create_dir_all(&self.path)
@@ -142,7 +145,7 @@ impl NodeMount {
         stop.run_until_cancelled(async { tokio::join!(hangups, self.keep_mounted(&started)) }).await;
     }
 
-    /// Send each SIGHUP on to the mount: it asks for new keys to be loaded, and the mount has keys too.
+    /// Send each SIGHUP on to the mount. The signal asks for the certificate to be reloaded, and the mount has one too.
     async fn forward_hangups(self) {
         let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
         while hangups.recv().await.is_some() {
@@ -154,24 +157,28 @@ impl NodeMount {
         }
     }
 
+    /// Mount, and mount again after each failure, with a growing delay.
     async fn keep_mounted(mut self, started: &Notify) {
-        // The signal may arrive before this task has noticed the unmount.
+        // Listen from the start: the signal of `keelfs remount` may arrive before this task has noticed the unmount.
         let mut requests = signal(SignalKind::user_defined1());
         let last = Arc::new(Mutex::new(LastAttempt { path: self.path.clone(), process: None, error: None }));
         let reported = last.clone();
         report_own_mount(move || reported.lock().check());
+
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let since = Instant::now();
             let ended = self.until_ended(started, &last).await;
             last.lock().process = None;
             last.lock().error = ended.as_ref().err().map(|why| why.message.replace("\n    ", ": "));
+
             let path = self.path.display();
+            // A mount that has worked for long starts with a short delay again.
             if since.elapsed() > RETRY_DELAY_MAX {
                 delay = RETRY_DELAY_MIN;
             }
             match ended {
-                // A mount whose process was killed stays in the kernel's mount table.
+                // A user has unmounted it. A mount whose process was killed would still be in the kernel's table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());
@@ -191,14 +198,15 @@ impl NodeMount {
 
     /// Find the mount or start it, and wait until it ends. Fails if it could not be started, or ended with an error.
     async fn until_ended(&mut self, started: &Notify, last: &Mutex<LastAttempt>) -> ExitResult {
-        let (what, mount) = (|| "cannot wait for the mount's process".to_string(), self.clone());
-        let served = spawn_blocking(move || mount.find_or_start()).await.context(what)?;
+        let mount = self.clone();
+        let served = spawn_blocking(move || mount.find_or_start()).await.context(cannot_wait)?;
         started.notify_one();
         let (path, served) = served?;
         last.lock().path.clone_from(&path);
         last.lock().process = Some(served.process());
         self.path = path;
-        let (mut child, log_from) = match served {
+
+        let (child, log_from) = match served {
             Served::Found(server) => {
                 server.ended().await;
                 return Ok(());
@@ -206,20 +214,10 @@ impl NodeMount {
             Served::Started { child, log_from } => (child, log_from),
         };
         let log = self.log.clone();
-        let wait = move || {
-            let status = child.wait().context(what)?;
-            let last_words = match (status.code(), log) {
-                (Some(0), _) => return Ok(()),
-                (_, Some(log)) => last_lines(&log, log_from, LOG_LINES),
-                (Some(_), None) => last_line_in_journal(child.id()).unwrap_or_default(),
-                (None, None) => String::new(),
-            };
-            Err(ExitError::failed(format!("its process ended ({status}){last_words}")))
-        };
-        spawn_blocking(wait).await.context(what)?
+        spawn_blocking(move || wait_for_child(child, log, log_from)).await.context(cannot_wait)?
     }
 
-    /// The mount's path without symlinks, and its process.
+    /// Finds the mount's process, or starts one. Returns it with the mount's path without symlinks.
     fn find_or_start(mut self) -> ExitResult<(PathBuf, Served)> {
         if let Some(parent) = self.path.parent() {
             std::fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
@@ -231,6 +229,7 @@ impl NodeMount {
             self.warn_of_other_options(&server);
             return Ok((self.path, Served::Found(server)));
         }
+
         if points::found(&self.path) != Found::Ours
             && !is_automounted(&self.path)
             && let Some(hidden) = hidden_by_mount(&self.path)
@@ -245,7 +244,8 @@ impl NodeMount {
 
     /// An existing mount keeps its options. Log a warning if other ones are wanted now.
     fn warn_of_other_options(&self, server: &Daemon) {
-        let (has, wanted) = (server.option("-o").unwrap_or_default(), self.options.join(","));
+        let has = server.option("-o").unwrap_or_default();
+        let wanted = self.options.join(",");
         if has.as_os_str() != OsStr::new(&wanted) && !is_remounting() {
             let path = shell_word(&self.path);
             tracing::warn!(
@@ -256,11 +256,29 @@ impl NodeMount {
     }
 }
 
-/// As the end of an error message.
+/// Waits for the mount's process. If it fails, the error quotes the end of its `log` after byte `log_from`, or else of
+/// the journal.
+fn wait_for_child(mut child: Child, log: Option<PathBuf>, log_from: u64) -> ExitResult {
+    let status = child.wait().context(cannot_wait)?;
+    let last_output = match (status.code(), log) {
+        (Some(0), _) => return Ok(()),
+        (_, Some(log)) => last_lines(&log, log_from, LOG_LINES),
+        (Some(_), None) => last_line_in_journal(child.id()).unwrap_or_default(),
+        (None, None) => String::new(),
+    };
+    Err(ExitError::failed(format!("its process ended ({status}){last_output}")))
+}
+
+fn cannot_wait() -> String {
+    "cannot wait for the mount's process".to_string()
+}
+
+/// The last line that a process has logged to the journal, as the end of an error message.
 fn last_line_in_journal(pid: u32) -> ExitResult<String> {
     let journal = |arguments: &[&str]| programs::run(Command::new("journalctl").args(arguments), ANSWER_TIMEOUT);
     journal(&["--sync"])?;
-    Ok(format!(": {}", journal(&["--boot", "--quiet", "--lines=1", "--output=cat", &format!("_PID={pid}")])?))
+    let line = journal(&["--boot", "--quiet", "--lines=1", "--output=cat", &format!("_PID={pid}")])?;
+    Ok(format!(": {line}"))
 }
 
 /// Log, at the end of the node's process, that the mount stays.

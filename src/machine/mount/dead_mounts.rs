@@ -1,5 +1,8 @@
 //! Finds the processes that hold a dead keelfs mount: one whose process has ended.
 //!
+//! For example, the process of `/srv/shared` is killed, and a new mount takes its place. A container that has a volume
+//! there still has the old mount, and gets `ENOTCONN` until it is restarted.
+//!
 //! A dead mount is soon detached. Then no table says where it was, and an open file does not tell its file system. So
 //! each mount of root leaves a *record* of its device and its path. A record is never removed, because a mount outlives
 //! its process. The next mount that gets the device replaces it.
@@ -19,6 +22,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+/// The directory of the records. Each is named after a device, and contains the id of the boot and the mount point.
 pub const RECORDS: &str = "/run/keelfs-mounts";
 
 /// Leave the record of the mount at this path.
@@ -29,7 +33,7 @@ pub fn record(path: &Path) -> io::Result<()> {
     fs::write(Path::new(RECORDS).join(&mount.device), text)
 }
 
-/// A record begins with this line, because `/run` may be on a disk.
+/// The first line of a record. `/run` may be on a disk, so the records of earlier boots must be recognized.
 fn boot_line() -> String {
     proc::boot_id() + "\n"
 }
@@ -44,17 +48,22 @@ pub fn record_if_unknown(path: &Path) {
     }
 }
 
-/// The mount points of this boot. A mount may be gone, and another file system may have its device by now.
+/// The recorded mount points of this boot. A mount may be gone, and another file system may have its device by now.
 fn records() -> BTreeMap<Device, PathBuf> {
     let boot = boot_line();
-    let read = |entry: fs::DirEntry| {
-        let text = fs::read(entry.path()).ok()?;
-        let path = OsStr::from_bytes(text.strip_prefix(boot.as_bytes())?);
-        Some((parse_device(entry.file_name().to_str()?)?, path.into()))
-    };
-    fs::read_dir(RECORDS).into_iter().flatten().flatten().filter_map(read).collect()
+    let entries = fs::read_dir(RECORDS).into_iter().flatten().flatten();
+    entries.filter_map(|entry| read_record(&entry, &boot)).collect()
 }
 
+/// The device and the mount point of a record. `None` unless the record begins with the line `boot`.
+fn read_record(entry: &fs::DirEntry, boot: &str) -> Option<(Device, PathBuf)> {
+    let text = fs::read(entry.path()).ok()?;
+    let path = OsStr::from_bytes(text.strip_prefix(boot.as_bytes())?);
+    let device = parse_device(entry.file_name().to_str()?)?;
+    Some((device, path.into()))
+}
+
+/// The devices of the mounts that were made at this path during this boot.
 pub fn recorded_at(path: &Path) -> BTreeSet<Device> {
     records().into_iter().filter(|(_, point)| point == path).map(|(device, _)| device).collect()
 }
@@ -67,26 +76,30 @@ pub fn replaced_devices() -> BTreeSet<Device> {
         let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
-    // Every process sees the mounts of the machine, such as a bind mount of the old one.
+    // Leave out a mount that the machine still shows, as through a bind mount, because every process sees that one.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }
     records.into_keys().collect()
 }
 
-/// One search through processes.
+/// One search through processes for dead mounts. It remembers the living ones, so that each gets at most one request.
 pub struct Search {
     /// The devices to look for. `None`: those of all keelfs mounts.
     only: Option<BTreeSet<Device>>,
+    /// The devices that have a record.
     recorded: BTreeSet<Device>,
-    /// These are not dead, or have not answered.
+    /// The devices whose mount is not dead, or has not answered.
     living: BTreeSet<Device>,
-    /// The mount that this process serves. A process that waits for its own answer could never be killed.
+    /// The mount that this process serves, which gets no request. A process that waits for its own answer could never
+    /// be killed.
     own: Option<Device>,
+    /// The keelfs mounts in the namespace of this process.
     mounts_of_machine: Vec<Use>,
 }
 
 impl Search {
+    /// A search for all dead keelfs mounts.
     pub fn for_all() -> Search {
         Search {
             only: None,
@@ -97,7 +110,7 @@ impl Search {
         }
     }
 
-    /// For the process that serves the mount `own`.
+    /// A search for these devices only, by the process that serves the mount `own`.
     pub fn for_devices(devices: BTreeSet<Device>, own: Device) -> Search {
         Search { only: Some(devices), own: Some(own), ..Search::for_all() }
     }
@@ -107,14 +120,15 @@ impl Search {
         self.has_dead_volume(pid) || self.has_dead_file(pid, workloads::files_of(pid))
     }
 
-    /// Whether it may have lost locks or changes there: a working directory has neither.
+    /// Whether the process may have lost locks or changes on a dead mount. A working directory has neither.
     pub fn has_dead_open_file(&mut self, pid: u32) -> bool {
         let mut files = workloads::files_of(pid);
         files.retain(|file| !file.link.ends_with("cwd"));
         self.has_dead_file(pid, files)
     }
 
-    /// A dead mount that the machine still has is no volume of those who merely see it.
+    /// Whether the process has a volume on a dead mount. A dead mount that the machine still has does not count for
+    /// the processes that merely see it.
     pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
         let own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
@@ -123,6 +137,7 @@ impl Search {
             if self.living.contains(&mount.device) {
                 continue;
             }
+            // The path to a mount inside our own would send a request to our own.
             let is_behind_own = own.iter().any(|own| mount.link.starts_with(&own.link) && mount.link != own.link);
             if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
                 return true;
@@ -131,11 +146,13 @@ impl Search {
         false
     }
 
+    /// Whether one of these files of the process is on a dead mount.
     pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<Use>) -> bool {
         files.retain(|file| self.recorded.contains(&file.device));
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
     }
 
+    /// Whether a mount that this search looks for is dead. This sends it a request, unless it is known to live.
     fn is_dead(&mut self, held: &Use) -> bool {
         let is_wanted = self.only.as_ref().is_none_or(|only| only.contains(&held.device));
         if !is_wanted || self.own == Some(held.device) || self.living.contains(&held.device) {

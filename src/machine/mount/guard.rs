@@ -46,8 +46,8 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// The directory below the mount at this path. It is reached through a clone of the surrounding mount, which only
-    /// root can make.
+    /// The directory below the mount at this path. It is reached through a clone of the surrounding mount, which has no
+    /// mounts on top of it. Only root can make such a clone.
     pub fn beneath(path: &Path) -> ExitResult<MountPoint> {
         let what = || format!("cannot access the directory below the mount at {}", path.display());
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
@@ -65,6 +65,7 @@ impl MountPoint {
         if flags.is_ok_and(|flags| flags.contains(IFlags::IMMUTABLE)) {
             return;
         }
+
         if let Err(why) = self.take_mode() {
             let why = plain(&why);
             tracing::warn!("while nothing is mounted at {path}, programs can write to the local disk there: {why}");
@@ -73,6 +74,7 @@ impl MountPoint {
         let Err(why) = flags.and_then(|flags| ioctl_setflags(&self.directory, flags | IFlags::IMMUTABLE)) else {
             return;
         };
+
         let message = format!(
             "while nothing is mounted at {path}, programs of root can write to the local disk there: the directory cannot be \
              made immutable ({})",
@@ -82,6 +84,7 @@ impl MountPoint {
         if geteuid().is_root() { tracing::warn!("{message}") } else { tracing::info!("{message}") }
     }
 
+    /// Set the mode to 0, and save the former mode unless one is saved already.
     fn take_mode(&self) -> rustix::io::Result<()> {
         if self.former_mode().is_none() {
             let mode = fstat(&self.directory)?.st_mode & 0o7777;
@@ -93,22 +96,27 @@ impl MountPoint {
     /// Restore the directory, because it is no longer a mount point. Nothing changes if keelfs did not close it.
     pub fn reopen(&self) -> ExitResult {
         let Some(mode) = self.former_mode() else { return Ok(()) };
-        let opened = || {
-            if let Ok(flags) = ioctl_getflags(&self.directory)
-                && flags.contains(IFlags::IMMUTABLE)
-            {
-                ioctl_setflags(&self.directory, flags - IFlags::IMMUTABLE)?;
-            }
-            fchmod(&self.directory, mode)?;
-            fremovexattr(&self.directory, FORMER_MODE)
-        };
-        opened().context(|| format!("cannot make the directory {} usable for programs again", self.path.display()))
+        self.restore(mode)
+            .context(|| format!("cannot make the directory {} usable for programs again", self.path.display()))
     }
 
+    /// Undo the steps of [`MountPoint::close`].
+    fn restore(&self, mode: Mode) -> rustix::io::Result<()> {
+        if let Ok(flags) = ioctl_getflags(&self.directory)
+            && flags.contains(IFlags::IMMUTABLE)
+        {
+            ioctl_setflags(&self.directory, flags - IFlags::IMMUTABLE)?;
+        }
+        fchmod(&self.directory, mode)?;
+        fremovexattr(&self.directory, FORMER_MODE)
+    }
+
+    /// `None`: keelfs has not closed the directory.
     fn former_mode(&self) -> Option<Mode> {
-        let mut octal = [0; 8];
-        let length = fgetxattr(&self.directory, FORMER_MODE, &mut octal[..]).ok()?;
-        Some(Mode::from_raw_mode(u32::from_str_radix(std::str::from_utf8(&octal[..length]).ok()?, 8).ok()?))
+        let mut value = [0; 8];
+        let length = fgetxattr(&self.directory, FORMER_MODE, &mut value[..]).ok()?;
+        let octal = std::str::from_utf8(&value[..length]).ok()?;
+        Some(Mode::from_raw_mode(u32::from_str_radix(octal, 8).ok()?))
     }
 }
 
@@ -118,10 +126,12 @@ pub fn hidden_by_mount(path: &Path) -> Option<String> {
     let mut names: Vec<_> = names.take(NAMES_SHOWN + 1).collect();
     let more = if names.len() > NAMES_SHOWN { " and more" } else { "" };
     names.truncate(NAMES_SHOWN);
-    (!names.is_empty()).then(|| {
-        let (path, names) = (path.display(), names.join(", "));
-        format!("{path} is not empty: the mount hides {names}{more}; these files are only on this machine")
-    })
+    if names.is_empty() {
+        return None;
+    }
+    let path = path.display();
+    let names = names.join(", ");
+    Some(format!("{path} is not empty: the mount hides {names}{more}; these files are only on this machine"))
 }
 
 /// Whether this is a closed directory with nothing mounted on it.

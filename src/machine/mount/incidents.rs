@@ -1,4 +1,8 @@
-//! Tells the cluster of fenced, stranded and restarted programs, so that `keelfs status` names them on any machine.
+//! Tells the cluster of the programs that a loss has affected, so that `keelfs status` names them on any machine.
+//!
+//! Only the mount knows which programs it has fenced, and only its restart loop knows which containers have not come
+//! back. These lists are a state: each report replaces the former one, and is sent only if something has changed.
+//! Restarts are events, and stay queued until the cluster has them.
 
 use super::restarts::Findings;
 use crate::fs::{Command, Credentials, Harm, HitProgram, Refusal, SessionId};
@@ -16,46 +20,54 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one report may take.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
-/// Never returns.
+/// Polls the fenced programs and the findings of the restart loop, and reports them. Never returns.
 pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) -> Infallible {
-    let mut reporter = Reporter { proxy, reported: (SessionId(0), Vec::new()), restarted: Vec::new() };
+    let mut reporter = Reporter { proxy, reported_in: SessionId(0), reported: Vec::new(), restarted: Vec::new() };
     loop {
         let fences = fences.clone();
         let fenced = spawn_blocking(move || fences.processes()).await.unwrap_or_default();
         let problems = findings.lock().problems.clone();
         let restarted = std::mem::take(&mut findings.lock().restarted);
-        let stranded = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
-        reporter.report(fenced.into_iter().map(|process| process.program).chain(stranded).collect(), restarted).await;
+
+        // The cluster has one list for fenced programs and for the problems that the restart loop has found.
+        let with_problems = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
+        let affected = fenced.into_iter().map(|process| process.program).chain(with_problems).collect();
+        reporter.report(affected, restarted).await;
         sleep(POLL_INTERVAL).await;
     }
 }
 
 struct Reporter {
     proxy: Proxy,
-    /// The fenced programs that the cluster knows. It forgets them with the session.
-    reported: (SessionId, Vec<HitProgram>),
+    /// The session of the last report. The cluster forgets the report when that session ends.
+    reported_in: SessionId,
+    /// The fenced programs of the last report.
+    reported: Vec<HitProgram>,
     /// The restarts that the cluster does not know yet.
     restarted: Vec<HitProgram>,
 }
 
 impl Reporter {
-    /// What fails now is sent with the next report.
+    /// Sends a report, unless the cluster knows everything. What fails now is sent with the next report.
     async fn report(&mut self, fenced: Vec<HitProgram>, restarted: Vec<HitProgram>) {
         self.restarted.extend(restarted);
         self.restarted.truncate(INCIDENTS_MAX);
-        let (session, fenced) = (self.proxy.live_session(), within_limits(&fenced));
-        let known = if self.reported.0 == session { &self.reported.1[..] } else { &[] };
+        let session = self.proxy.live_session();
+        let fenced = within_limits(&fenced);
+        let known = if self.reported_in == session { &self.reported[..] } else { &[] };
         if known == fenced && self.restarted.is_empty() {
             return;
         }
+
         let restarted = within_limits(&self.restarted);
         let sent_restarts = restarted.len();
         let command = Command::ReportPrograms { fenced: fenced.clone(), restarted };
         let deadline = Instant::now() + REPORT_TIME;
         match self.proxy.submit_within(session, Credentials::default(), command, Bytes::new(), deadline).await {
-            // Until an upgrade is complete, only the log names the programs.
+            // Until an upgrade is complete, the cluster refuses reports, and only the mount's log names the programs.
             Ok(_) | Err(Failure::Refused(Refusal::Unsupported)) => {
-                self.reported = (session, fenced);
+                self.reported_in = session;
+                self.reported = fenced;
                 self.restarted.drain(..sent_restarts);
             }
             Err(why) => tracing::debug!("cannot report the programs that a loss affects: {why}"),
@@ -63,6 +75,7 @@ impl Reporter {
     }
 }
 
+/// Cuts a list, and each name in it, to the sizes that the cluster accepts.
 fn within_limits(programs: &[HitProgram]) -> Vec<HitProgram> {
     let shorten = |HitProgram { name, harm }: &HitProgram| HitProgram {
         name: name[..name.floor_char_boundary(PROGRAM_NAME_BYTES_MAX)].into(),

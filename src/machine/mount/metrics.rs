@@ -1,4 +1,4 @@
-//! The metrics of a mount.
+//! Serves the metrics of a mount over HTTP, if its options give an address for that.
 
 use crate::fuse::{Activity, MountOptions};
 use crate::machine::error::{ExitError, ExitResult};
@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Where to serve them. `None`: nowhere.
+/// Where to serve the metrics of a mount with these options. `None`: nowhere.
 pub fn options(mount: &MountOptions) -> ExitResult<Option<Options>> {
     let Some(address) = mount.metrics else { return Ok(None) };
     let options = Options { address, password: mount.metrics_password.clone(), trusted: false };
@@ -18,8 +18,9 @@ pub fn options(mount: &MountOptions) -> ExitResult<Option<Options>> {
     Ok(Some(options))
 }
 
-/// Serve them as long as the process runs. The port may be in use: an earlier mount that was replaced lives until the
-/// last program has closed its files. The files matter more than the metrics, so the mount does not wait for the port.
+/// Serve the metrics as long as the process runs. The port may be in use: an earlier mount that was replaced lives
+/// until the last program has closed its files. The files matter more than the metrics, so the mount does not wait for
+/// the port, and this retries in the background.
 pub async fn serve(options: Options, activity: Arc<Activity>) {
     let mut reported = String::new();
     loop {

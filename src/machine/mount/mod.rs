@@ -1,4 +1,16 @@
-//! The mounts of this machine: their mount points, the process that serves a mount, and the cure after a loss.
+//! The mounts of this machine: their mount points, the process that serves a mount, and the recovery after a loss.
+//!
+//! The crate `fuse` answers the kernel's requests. Everything around that is here:
+//!
+//! * **Before the mount**, [`points`] checks the mount point. [`guard`] closes it, so that programs cannot write to the
+//!   local disk while nothing is mounted.
+//! * **The process** of a mount is [`serving`]. A user starts it, and learns the result through [`parent`]; or a node
+//!   starts it, and keeps it running ([`beside_node`]).
+//! * **After a loss**, for example when that process was killed, containers still hold the dead mount. [`dead_mounts`]
+//!   finds them, `restarts` restarts them, and `incidents` tells the cluster.
+//!
+//! A request to a mount may never return. So this code reads the kernel's tables where it can ([`points`],
+//! [`overlap`]), and [`probe`] makes its requests in another thread, with a time limit.
 
 pub mod beside_node;
 pub mod dead_mounts;

@@ -3,7 +3,7 @@
 use crate::fuse::{self, BadOption, MountOptions};
 use crate::machine::error::{ExitError, ExitResult};
 
-/// The mount options of a mount beside a node.
+/// Parses the arguments of `-o` for a mount beside a node.
 pub fn mount_options(argv: &[String]) -> ExitResult<MountOptions> {
     let mut options = defaults();
     options.take(&fuse::split(&argv.join(","))).map_err(bad_option)?;

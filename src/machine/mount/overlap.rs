@@ -4,7 +4,8 @@
 //! empties it.
 //!
 //! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
-//! holds an abstract socket whose name says it. Nobody sends to the socket.
+//! holds an abstract socket whose name says it: `keelfs/DEVICE/DIRECTORY`. Nobody sends to the socket. Others only read
+//! its name in `/proc/net/unix`, which also tells them that the mount's process runs.
 //!
 //! The table of sockets is not read with procfs, which fails if any program has chosen a name that is not UTF-8.
 
@@ -17,7 +18,8 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The name of a socket has 107 bytes. Directories that differ only deeper than this count as the same.
+/// How many steps of a path count, because the name of a socket has only 107 bytes. Directories that differ only deeper
+/// than this count as the same.
 const DEPTH_MAX: usize = 12;
 
 /// A directory of a cluster that this process has mounted.
@@ -25,6 +27,7 @@ pub struct Shown<'a> {
     /// Short hashes of the cluster and of each step of the path, so that the text for a directory begins with that for
     /// its parent.
     directory: String,
+    /// The mount point.
     at: &'a Path,
 }
 
@@ -33,10 +36,11 @@ impl Shown<'_> {
     pub fn new<'a>(cluster: Uuid, path: &[u8], at: &'a Path) -> Shown<'a> {
         let steps = path.split(|byte| *byte == b'/').filter(|step| !matches!(*step, b"" | b".")).take(DEPTH_MAX);
         let parts = [&cluster.as_bytes()[..]].into_iter().chain(steps);
+        // The top 24 bits of each hash.
         Shown { directory: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
     }
 
-    /// Later mounts find this one as long as the result exists.
+    /// Creates the socket of this mount. Other processes find the mount as long as the result exists.
     pub fn announce(&self) -> Option<UnixDatagram> {
         let name = format!("keelfs/{}/{}", table::mounted_at(self.at)?.device, self.directory);
         UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).ok()?).ok()
@@ -44,9 +48,10 @@ impl Shown<'_> {
 
     /// A warning, if another mount shows some of the same files.
     pub fn warning(&self) -> Option<String> {
-        let (sockets, mounts) = (std::fs::read("/proc/net/unix").ok()?, table::mounts());
+        let sockets = std::fs::read("/proc/net/unix").ok()?;
+        let mounts = table::mounts();
         let overlapping = |line: &str| -> Option<PathBuf> {
-            let (device, directory) = line.split_once(" @keelfs/")?.1.split_once('/')?;
+            let Announcement { device, directory } = Announcement::parse(line)?;
             let mount = mounts.iter().find(|mount| mount.is_ours() && mount.device == device)?;
             (mount.path != self.at && self.overlaps(directory)).then(|| mount.path.clone())
         };
@@ -64,6 +69,21 @@ impl Shown<'_> {
     }
 }
 
+/// The two parts of the name of a mount's socket.
+struct Announcement<'a> {
+    device: &'a str,
+    directory: &'a str,
+}
+
+impl Announcement<'_> {
+    /// Parses a line of `/proc/net/unix`. `None`: it is another socket.
+    fn parse(line: &str) -> Option<Announcement<'_>> {
+        let (_, name) = line.split_once(" @keelfs/")?;
+        let (device, directory) = name.split_once('/')?;
+        Some(Announcement { device, directory })
+    }
+}
+
 /// Whether the process of this mount holds its socket. Sockets in other network namespaces cannot be seen.
 pub fn is_announced(mount: &table::MountEntry) -> bool {
     mount.device_numbers().is_some_and(|device| announced_devices().contains(&device))
@@ -72,19 +92,20 @@ pub fn is_announced(mount: &table::MountEntry) -> bool {
 /// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.
 pub fn announced_devices() -> BTreeSet<Device> {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
-    let device = |line: &str| parse_device(line.split_once(" @keelfs/")?.1.split_once('/')?.0);
+    let device = |line: &str| parse_device(Announcement::parse(line)?.device);
     String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
 }
 
-/// Whether this process holds the socket of the mount. Its arguments would not show that: after a lazy unmount, several
-/// processes have the same mount point.
+/// Whether process `pid` holds the socket of the mount. Its arguments would not show that it serves the mount: after a
+/// lazy unmount, several processes have the same mount point.
 pub fn is_served_by(mount: &table::MountEntry, pid: u32) -> bool {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let name = format!(" @keelfs/{}/", mount.device);
     let sockets = String::from_utf8_lossy(&sockets);
     // The inode of a socket is the field before its name.
-    let inode = sockets.lines().find_map(|line| line.split_once(&name)?.0.rsplit(' ').next());
-    let Some(inode) = inode else { return false };
+    let Some((before_name, _)) = sockets.lines().find_map(|line| line.split_once(&name)) else { return false };
+    let Some(inode) = before_name.rsplit(' ').next() else { return false };
+
     let socket = PathBuf::from(format!("socket:[{inode}]"));
     let Ok(descriptors) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     descriptors.flatten().any(|descriptor| descriptor.path().read_link().is_ok_and(|target| target == socket))

@@ -1,4 +1,8 @@
 //! How the process of a mount reports its progress to the process that has started it.
+//!
+//! mount(8) must return once the directory is usable, but a process must stay to serve it. So the process that the user
+//! has started, the *parent*, starts a second one, and waits for its reports. For example, it gets `Waiting` while no
+//! node responds, and then `Mounted`, upon which it exits.
 
 use crate::machine::console::raw;
 use crate::machine::error::{Context, ExitError, ExitResult};
@@ -30,6 +34,7 @@ impl Parent {
         Parent { waits }
     }
 
+    /// Report why there is no mount yet.
     pub fn waiting(&self, why: &str) -> ExitResult {
         if self.waits { send(&MountProgress::Waiting(why.into())) } else { Ok(()) }
     }
@@ -58,10 +63,12 @@ impl Parent {
         }
     }
 
+    /// Send the last report, unless that was done before.
     fn leave(&mut self, progress: &MountProgress) -> ExitResult {
-        if !std::mem::take(&mut self.waits) {
+        if !self.waits {
             return Ok(());
         }
+        self.waits = false;
         // Until now Ctrl-C, or the end of the parent's service, was meant to end this process, too.
         detach_from_terminal()?;
         send(progress)

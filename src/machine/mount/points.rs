@@ -1,5 +1,8 @@
 //! Mount points: what is mounted on them, how to prepare them and how to unmount.
 //!
+//! For example, before a mount at `/srv/shared`, [`prepare`] removes a dead mount that a killed process has left there.
+//! After an unmount, [`release`] can reopen the directory, which the [guard](super::guard) has *closed* to programs.
+//!
 //! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
 
 use super::dead_mounts;
@@ -27,8 +30,8 @@ pub enum Found {
     Foreign,
 }
 
-/// `path` must be absolute and without symlinks. The path itself is not accessed, because a dead mount would fail with
-/// ENOTCONN.
+/// What is mounted on `path`, which must be absolute and without symlinks. The path itself is not accessed, because a
+/// dead mount would fail with ENOTCONN.
 pub fn found(path: &Path) -> Found {
     match mounted_at(path) {
         None => Found::Nothing,
@@ -59,8 +62,11 @@ pub fn sync(path: &Path) -> std::io::Result<()> {
     }
     let path = path.to_owned();
     let synced = within(MOUNT_SYNC_TIMEOUT, move || std::fs::File::open(path)?.sync_all());
-    let synced = synced.unwrap_or_else(|| Err(rustix::io::Errno::TIMEDOUT.into()));
-    synced.or_else(|error| if error.raw_os_error() == Some(libc::ENOTCONN) { Ok(()) } else { Err(error) })
+    match synced {
+        None => Err(rustix::io::Errno::TIMEDOUT.into()),
+        Some(Err(error)) if error.raw_os_error() == Some(libc::ENOTCONN) => Ok(()),
+        Some(result) => result,
+    }
 }
 
 /// Check that something can be mounted here, and remove a dead keelfs mount. Returns the directory, or `None` if it
@@ -117,7 +123,9 @@ pub fn check_fuse() -> ExitResult {
 /// What becomes of the directory under a mount that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Afterwards {
+    /// Programs can use it as an ordinary directory again.
     Open,
+    /// It stays closed, if it was.
     Unchanged,
 }
 
@@ -141,7 +149,7 @@ pub fn release(path: &Path, how: Unmount, afterwards: Afterwards) -> ExitResult 
     }
 }
 
-/// The same after the mount has sent its last changes, unless `is_lazy`. Also fails if the mount has lost changes.
+/// Like [`release`], but the mount first sends its last changes, unless `is_lazy`. Also fails if it has lost changes.
 pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> ExitResult {
     let failure = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
     if failure == Some(libc::ETIMEDOUT) {
@@ -149,11 +157,17 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
                    or risk them with --lazy. Waiting does not help if its certificate is revoked, or after `keelfs recover`";
         return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
-    let mut notes = ForeignNote::all(dir);
-    // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.
-    notes.retain(|note| !is_lazy && note.is_locked());
+
+    // A queue marker tells the next mount what the end of this one may have lost. It is obsolete after a clean unmount
+    // of a running mount, which has locked it. But a mount that is dead, or that continues after a lazy unmount, may
+    // have losses that nobody was told of.
+    let mut obsolete_markers = ForeignNote::all(dir);
+    obsolete_markers.retain(|marker| !is_lazy && marker.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;
-    notes.iter().for_each(ForeignNote::remove);
+    for marker in &obsolete_markers {
+        marker.remove();
+    }
+
     if failure == Some(libc::EIO) {
         return Err(ExitError::failed(format!(
             "{} is unmounted, but had lost its last changes; its log says why",
@@ -165,8 +179,8 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
 
 /// Whether the node or `/etc/fstab` mounts keelfs at this path when the machine boots.
 pub fn is_permanent(path: &Path) -> bool {
-    fstab::lines().iter().any(|line| line.target == path && !line.has("noauto"))
-        || mounts::of_node().is_some_and(|point| absolute(&point).is_ok_and(|point| point == path))
+    let is_of_fstab = fstab::lines().iter().any(|line| line.target == path && !line.has("noauto"));
+    is_of_fstab || mounts::of_node().is_some_and(|point| absolute(&point).is_ok_and(|point| point == path))
 }
 
 /// The directory at this path, even if a keelfs mount covers it.
@@ -199,6 +213,7 @@ fn busy(path: &Path) -> ExitError {
     ))
 }
 
+/// Whether keelfs is mounted at exactly this path, and responds.
 pub fn is_usable(mount: &Path) -> bool {
     let path = absolute(mount);
     path.is_ok_and(|path| found(&path) == Found::Ours && health(&path) == Health::Responds)

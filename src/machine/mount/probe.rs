@@ -12,9 +12,11 @@ use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A path gets its next request only after the last one was answered. Otherwise threads would pile up in an outage.
+/// The requests that are still waiting, by path and device. A path gets its next request only after the last one was
+/// answered. Otherwise threads would pile up in an outage.
 static UNANSWERED: Mutex<BTreeSet<(PathBuf, Option<Device>)>> = Mutex::new(BTreeSet::new());
 
+/// What a request to a mount has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Responds,
@@ -36,18 +38,21 @@ pub fn works(path: &Path) -> bool {
     mount.is_some_and(|mount| health_on(path, mount.device_numbers()) == Health::Responds)
 }
 
+/// Asks the mount that contains this path for the path's attributes.
 pub fn health(path: &Path) -> Health {
     health_on(path, None)
 }
 
-/// The same, but only the file system with this device gets the request.
+/// Like [`health`], but only the file system with this device gets the request.
 pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     let request = (path.to_owned(), device);
-    if !UNANSWERED.lock().insert(request.clone()) {
+    let is_first = UNANSWERED.lock().insert(request.clone());
+    if !is_first {
         return Health::Silent;
     }
     let links = within(RESPONSE_TIMEOUT, move || {
-        let links = count_links(&request.0, device);
+        let (path, _) = &request;
+        let links = count_links(path, device);
         UNANSWERED.lock().remove(&request);
         links
     });
@@ -61,6 +66,7 @@ pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     }
 }
 
+/// The number of names of the file, which the kernel must get from the mount.
 fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
     // The handle keeps the request from reaching another file system, if the path changes.
     let handle = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
@@ -69,6 +75,6 @@ fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
     if device.is_some_and(|device| device != (remembered.stx_dev_major, remembered.stx_dev_minor)) {
         return Err(Errno::XDEV);
     }
-    // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
+    // Force a request: for some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
     Ok(stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS)?.stx_nlink)
 }

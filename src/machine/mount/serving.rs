@@ -1,4 +1,11 @@
 //! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
+//!
+//! The cluster may be unreachable at first, as when all machines boot together. A mount then retries, within time
+//! limits like those of NFS, and there are two orders:
+//!
+//! * A mount of a user or of `/etc/fstab` first waits for the cluster, and then appears in the kernel.
+//! * A mount beside a node appears [at once](MountRequest::at_once). Programs that use it wait in the kernel until the
+//!   cluster responds, instead of finding a directory without a mount.
 
 use super::dead_mounts::{self, RECORDS};
 use super::guard::MountPoint;
@@ -8,7 +15,7 @@ use super::restarts::{self, Findings};
 use super::{incidents, metrics};
 use crate::client;
 use crate::fs::{FileKind, Ino};
-use crate::fuse::{Mount, MountOptions, Namespace, Retry, Unserved};
+use crate::fuse::{Mount, MountError, MountOptions, Namespace, Retry, Unserved};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::export::Export;
 use crate::machine::process::oom;
@@ -37,7 +44,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What to mount, and for whom.
 pub struct MountRequest<'a> {
     pub export: &'a Export,
-    /// The directory of the keys. `None`: KEELFS_TLS decides.
+    /// The certificate directory. `None`: KEELFS_TLS decides.
     pub keys: Option<&'a Path>,
     /// `None`: any cluster that responds.
     pub cluster: Option<Uuid>,
@@ -49,7 +56,8 @@ pub struct MountRequest<'a> {
     pub parent_waits: bool,
 }
 
-/// Mount, and serve until a signal arrives or a user unmounts.
+/// Mount at `dir`, and serve until a signal arrives or a user unmounts. With `at_once`, the directory `point` is closed
+/// to programs after the attempt to mount.
 pub async fn serve(
     request: &MountRequest<'_>,
     dir: &Path,
@@ -57,24 +65,32 @@ pub async fn serve(
     point: Option<MountPoint>,
 ) -> ExitResult {
     oom::protect();
-    let (mut signals, mut parent) = (Signals::listen()?, Parent::new(request.parent_waits));
+    let mut signals = Signals::listen()?;
+    let mut parent = Parent::new(request.parent_waits);
     let namespace = Namespace::named(request.namespace).context(|| "cannot mount in another namespace".into())?;
     let what = || format!("cannot mount at {}", dir.display());
     let interrupted = || ExitError::failed(format!("{}: interrupted", what()));
+
     let mut waiting = Waiting::new(dir, if request.at_once { Limits::none() } else { Limits::of(&options.retry) });
     let keys = tokio::select! {
         keys = wait_for_keys(request, &mut waiting, &mut parent) => keys?,
         () = signals.next() => return Err(interrupted()),
     };
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
-    let may_write = keys.as_ref().and_then(Keys::limit).is_none_or(|limit| !limit.read_only);
-    let options = MountOptions { read_only: options.read_only || !may_write, ..options };
-    let above = keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).unwrap_or_default();
-    let path = [&above[..], request.export.path.as_bytes()].concat();
+
+    // A scoped certificate can make the mount read-only, and its paths begin at the certificate's directory.
+    let scope = keys.as_ref().and_then(Keys::limit);
+    let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
+    let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
+    let above = scope.map(|scope| scope.path.clone()).unwrap_or_default();
+    let whole_path = [&above[..], request.export.path.as_bytes()].concat();
+
+    // Mount and wait for the cluster, in either order.
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
     let metrics = metrics::options(&options)?;
-    let (restart, is_in_our_namespace) = (options.restart, namespace.is_ours());
-    let (unserved, MountedTree { proxy, cluster, root }) = if request.at_once {
+    let restart = options.restart;
+    let is_in_our_namespace = namespace.is_ours();
+    let (unserved, tree) = if request.at_once {
         let mounted = mount(dir, options, namespace).await;
         // The directory was open until now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
@@ -95,42 +111,55 @@ pub async fn serve(
         };
         (mount(dir, options, namespace).await?, tree)
     };
-    let (mounting, runtime) = (proxy.clone(), tokio::runtime::Handle::current());
-    let followed = request.export.path.clone();
-    let unserved = unserved.owning_process();
-    let mounted =
-        tokio::task::spawn_blocking(move || unserved.serve_path(mounting, (root, followed.as_bytes()), runtime)).await;
-    let mounted = mounted.context(what)?.context(what)?;
-    let shown = Shown::new(cluster, &path, mounted.path());
+    let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
+
+    let shown = Shown::new(tree.cluster, &whole_path, mounted.path());
     let _announced = shown.announce();
     if let Some(overlap) = shown.warning() {
         parent.warn(overlap)?;
     }
     parent.mounted()?;
+
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
-    let findings = restarts::spawn(mounted.path(), &proxy, mounted.fences(), restart, is_in_our_namespace);
-    serve_until_end(mounted, proxy, &findings, signals).await
+    let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
+    serve_until_end(mounted, tree.proxy, &findings, signals).await
+}
+
+/// Begin to answer the kernel's requests for the mount at `dir`, which shows the directory `path` of the tree.
+async fn start_serving(unserved: Unserved, tree: &MountedTree, path: &str, dir: &Path) -> ExitResult<Mount> {
+    let what = || format!("cannot mount at {}", dir.display());
+    let proxy = tree.proxy.clone();
+    let root = tree.root;
+    let path = path.to_owned();
+    let runtime = tokio::runtime::Handle::current();
+    let unserved = unserved.owning_process();
+    let mounted = tokio::task::spawn_blocking(move || unserved.serve_path(proxy, (root, path.as_bytes()), runtime));
+    mounted.await.context(what)?.context(what)
 }
 
 /// Create the mount in the kernel. Programs that use the mount wait until it is served.
 async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitResult<Unserved> {
     let what = || format!("cannot mount at {}", dir.display());
     let at = dir.to_owned();
-    let mount_and_record = move || {
-        let needs_record = options.restart && rustix::process::geteuid().is_root();
-        let is_in_our_namespace = namespace.is_ours();
-        let mounted = Unserved::mount(&at, options, namespace);
-        let recorded = if mounted.is_ok() && is_in_our_namespace { dead_mounts::record(&at) } else { Ok(()) };
-        if needs_record && let Err(why) = recorded {
-            tracing::warn!("cannot write to {RECORDS}: {why}; if this mount is killed, its users may not be restarted");
-        }
-        mounted
-    };
-    tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
+    let mounted = tokio::task::spawn_blocking(move || mount_and_record(&at, options, namespace));
+    mounted.await.context(what)?.context(what)
 }
 
+/// Mount, and leave the [record](dead_mounts) by which the users of this mount are found if it is killed.
+fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
+    let needs_record = options.restart && rustix::process::geteuid().is_root();
+    let is_in_our_namespace = namespace.is_ours();
+    let unserved = Unserved::mount(dir, options, namespace)?;
+    let recorded = if is_in_our_namespace { dead_mounts::record(dir) } else { Ok(()) };
+    if needs_record && let Err(why) = recorded {
+        tracing::warn!("cannot write to {RECORDS}: {why}; if this mount is killed, its users may not be restarted");
+    }
+    Ok(unserved)
+}
+
+/// Report incidents until a signal arrives, the mount ends, or its cluster is replaced.
 async fn serve_until_end(mounted: Mount, proxy: Proxy, findings: &Mutex<Findings>, mut signals: Signals) -> ExitResult {
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
@@ -153,7 +182,7 @@ fn abandon(mounted: Mount) -> ExitError {
     ExitError::new(Exit::Damaged, message)
 }
 
-/// Load the keys, as soon as they are valid by this machine's clock.
+/// Load the certificate, as soon as it is valid by this machine's clock.
 async fn wait_for_keys(
     request: &MountRequest<'_>,
     waiting: &mut Waiting<'_>,
@@ -185,7 +214,8 @@ async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
 /// Check that the cluster could be mounted, without mounting it.
 pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOptions) -> ExitResult {
     let keys = client::load_keys(request.keys)?;
-    Cluster { request, keys, dir, freshness: options.freshness }.connect().await.map(drop).map_err(|failed| failed.why)
+    let cluster = Cluster { request, keys, dir, freshness: options.freshness };
+    cluster.connect().await.map(drop).map_err(|failed| failed.why)
 }
 
 /// How long to wait for the cluster.
@@ -202,6 +232,7 @@ impl Limits {
         Limits { foreground: Duration::MAX, total: None }
     }
 
+    /// The limits for the mount options `bg`, `fg`, `retry=` and `_netdev`.
     fn of(retry: &Retry) -> Limits {
         let (foreground, total) = match retry.background {
             Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
@@ -212,9 +243,10 @@ impl Limits {
     }
 }
 
-/// The attempts to mount so far.
+/// Why an attempt to load the certificate or to reach the cluster has failed.
 struct FailedAttempt {
     why: ExitError,
+    /// Set if a certificate is not valid by the clock.
     date_error: Option<DateError>,
 }
 
@@ -230,11 +262,14 @@ impl From<ExitError> for FailedAttempt {
     }
 }
 
+/// The attempts to mount so far. This decides whether another one follows, and when.
 struct Waiting<'a> {
     dir: &'a Path,
     limits: Limits,
     started: Instant,
+    /// The pause before the next attempt.
     delay: Duration,
+    /// The reason that was last reported.
     reported: String,
 }
 
@@ -247,13 +282,16 @@ impl Waiting<'_> {
     fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);
-        // A user who waits for the mount must learn at once that the keys have expired.
+        // A user who waits for the mount must learn at once that the certificate has expired.
         let is_attended = self.limits.foreground == Duration::MAX && self.limits.total <= Some(FOREGROUND_TIMEOUT);
-        let may_pass = (is_about_clock && !(is_attended && has_expired)) || why.exit == Exit::Unavailable;
-        let is_over = |total| !may_pass || self.started.elapsed() + self.delay > total;
-        if self.limits.total.is_some_and(is_over) {
+        let may_wait_for_clock = is_about_clock && !(is_attended && has_expired);
+        let is_temporary = may_wait_for_clock || why.exit == Exit::Unavailable;
+        if let Some(total) = self.limits.total
+            && (!is_temporary || self.started.elapsed() + self.delay > total)
+        {
             return Err(why);
         }
+
         if self.reported != why.message {
             self.reported = why.message;
             let awaited = if is_about_clock { "the clock or a new certificate" } else { "its cluster" };
@@ -263,7 +301,7 @@ impl Waiting<'_> {
         Ok(())
     }
 
-    /// Wait until the next attempt is due.
+    /// Wait until the next attempt is due. After the time for the foreground, the parent stops waiting.
     async fn pause(&mut self, parent: &mut Parent) -> ExitResult {
         if self.started.elapsed() >= self.limits.foreground {
             parent.stop_waiting(&self.reported)?;
@@ -286,6 +324,7 @@ struct Cluster<'a> {
 struct MountedTree {
     proxy: Proxy,
     cluster: Uuid,
+    /// The mounted directory.
     root: Ino,
 }
 
@@ -306,8 +345,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// The tree for the mount of a node, which needs no response to know its cluster and its root. Until a mount is
-    /// served, programs wait in the kernel, where `timeout=` does not apply.
+    /// The tree for the mount of a node, which needs no response to know its cluster and its root. That mount should be
+    /// served even without a majority: until then, programs wait in the kernel, where `timeout=` does not apply.
     async fn without_majority(&self) -> Option<MountedTree> {
         if !self.request.at_once || self.request.export.path != "/" {
             return None;
@@ -316,6 +355,7 @@ impl Cluster<'_> {
         Some(MountedTree { proxy: self.proxy(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
     }
 
+    /// Resolves the names of the nodes.
     async fn look_up(&self) -> ExitResult<Remote> {
         let names = self.request.export.nodes.clone();
         let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
@@ -328,21 +368,26 @@ impl Cluster<'_> {
         remote.proxy(&format!("mount {}", self.dir.display()))
     }
 
-    /// One attempt.
+    /// One attempt to reach the cluster.
     async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
         let remote = self.look_up().await?;
         remote.choose_cluster().await?;
         Ok(self.find_tree(remote.pinned().await?).await?)
     }
 
-    /// If another process waits for the mount, a majority must respond too, so that the mount is usable.
+    /// Finds the directory to mount. The root needs no lookup. But if another process waits for the mount, the root is
+    /// looked up too, to make sure that the mount is usable.
     async fn find_tree(&self, remote: Remote) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
-        let (proxy, cluster) = (self.proxy(&remote), remote.cluster().await?);
-        if path == "/" && !self.request.parent_waits && !self.request.at_once {
+        let proxy = self.proxy(&remote);
+        let cluster = remote.cluster().await?;
+        let is_awaited = self.request.parent_waits || self.request.at_once;
+        if path == "/" && !is_awaited {
             return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });
         }
-        let (client, find) = (client::Client::new(proxy.clone(), ATTEMPT_TIMEOUT), ask::resolve(path.as_bytes()));
+
+        let client = client::Client::new(proxy.clone(), ATTEMPT_TIMEOUT);
+        let find = ask::resolve(path.as_bytes());
         let found = match self.freshness {
             Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
             Freshness::Nearest => client.peek(find).await,

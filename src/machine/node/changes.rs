@@ -7,12 +7,14 @@ use crate::net::{NodeAddress, NodeId};
 use crate::proxy::Failure;
 use crate::raft::{Member, MemberChange, MemberChanged, Roster};
 
-/// Change the membership, and return the id of the node concerned.
+/// Change the membership, and return the id of the node concerned. `what` names the change for errors, as in
+/// `remove node 3`.
 pub async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> ExitResult<NodeId> {
     remote.check_access().await?;
     outcome(remote.change_members(change).await, what)
 }
 
+/// Turns the result of [`Remote::change_members`] into the id of the node concerned, or an error for the user.
 pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &str) -> ExitResult<NodeId> {
     let unknown = "no response in time: the outcome is unknown. Check with `keelfs member list` before you try again";
     match changed {
@@ -40,13 +42,11 @@ pub fn find_member(roster: &Roster, name: &str) -> ExitResult<NodeId> {
     if let Ok(node) = name.parse() {
         return Ok(node);
     }
-    let matching = |matches: &dyn Fn(&Member) -> bool| -> Vec<NodeId> {
-        roster.nodes.iter().filter(|(_, entry)| matches(&entry.member)).map(|(node, _)| *node).collect()
-    };
-    let mut found =
-        matching(&|member| member.address.parse().is_ok_and(|address: NodeAddress| address.is_called(name)));
+    let mut found = members_where(roster, |member| {
+        member.address.parse().is_ok_and(|address: NodeAddress| address.is_called(name))
+    });
     if found.is_empty() && !name.is_empty() {
-        found = matching(&|member| member.name == name);
+        found = members_where(roster, |member| member.name == name);
     }
     match found[..] {
         [node] => Ok(node),
@@ -55,6 +55,11 @@ pub fn find_member(roster: &Roster, name: &str) -> ExitResult<NodeId> {
     }
 }
 
+fn members_where(roster: &Roster, matches: impl Fn(&Member) -> bool) -> Vec<NodeId> {
+    roster.nodes.iter().filter(|(_, entry)| matches(&entry.member)).map(|(node, _)| *node).collect()
+}
+
+/// The error for a node that is not a member.
 pub fn no_member(roster: &Roster, node: impl std::fmt::Display) -> ExitError {
     let ids: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
     let addresses: Vec<_> = roster.nodes.values().map(|entry| entry.member.address.as_str()).collect();

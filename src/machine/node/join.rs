@@ -1,4 +1,12 @@
 //! How a new node gets its id, its checked address and its data directory.
+//!
+//! For example, `keelfs join --address keel4` takes three steps:
+//!
+//! 1. It listens at the address, and has each member connect to it. That finds a wrong name or a firewall early.
+//! 2. It asks the leader to add a member, and gets the id of the new node.
+//! 3. It creates the data directory, with that id and the addresses of the members.
+//!
+//! The checks come before step 2, because a member that can never start would have to be removed again.
 
 use super::changes::{change_members, no_member, outcome};
 use crate::fs::Refusal;
@@ -16,18 +24,18 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
-/// For an address that works only while the node runs.
+/// The advice for an address that members can reach only while the node runs. See [`check_address`].
 pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
 /// What a new node will be.
 #[derive(Clone, Copy)]
 pub struct NewRole {
     pub becomes: TargetRole,
-    /// `None`: that of the replaced node, or else a data node. Leaders of earlier releases accept only this.
+    /// `None`: the kind of the replaced node, or else a data node. Leaders of earlier releases accept only `None`.
     pub kind: Option<NodeKind>,
 }
 
-/// Add a member, and initialise the data directory of its node.
+/// Add a member with the label `name`, and initialise the data directory `data` for it. `what` is for errors.
 pub async fn new_node(
     remote: &Remote,
     (data, name): (&Path, Option<String>),
@@ -56,17 +64,19 @@ pub async fn add_member(
     NewRole { becomes, kind }: NewRole,
     what: &str,
 ) -> ExitResult<NodeId> {
+    // Use the oldest request that can express the change, so that leaders of earlier releases accept it.
     if let Some(kind) = kind {
-        return change_members(remote, MemberChange::AddAs { place: node_address.clone(), name, becomes, kind }, what)
-            .await;
+        let change = MemberChange::AddAs { place: node_address.clone(), name, becomes, kind };
+        return change_members(remote, change, what).await;
     }
     let add = |address| MemberChange::Add { address, name: name.clone(), becomes };
-    let named = match node_address {
+    let add_by_name = match node_address {
         NodeAddress::At(address) => return change_members(remote, add(*address), what).await,
         named => MemberChange::AddNamed { place: named.clone(), name: name.clone(), becomes },
     };
+
     remote.check_access().await?;
-    match remote.change_members(named).await {
+    match remote.change_members(add_by_name).await {
         // Nodes of an earlier release do not accept host names.
         Err(Failure::Refused(Refusal::Unsupported)) => {
             let address =
@@ -77,54 +87,68 @@ pub async fn add_member(
     }
 }
 
-/// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens
-/// yet.
+/// Check the address of a new node, which need not be an address of this machine: the data directory may be prepared
+/// here for another machine, where nothing listens yet. `replaced` is a member that is not asked.
 pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> ExitResult {
-    let address = node_address.looked_up().await.ok();
-    if node_address.port() == 0
-        || address.is_some_and(|address| address.ip().is_multicast() || address.ip() == Ipv4Addr::BROADCAST)
-    {
+    let ip = node_address.looked_up().await.ok().map(|address| address.ip());
+    let is_group_address = ip.is_some_and(|ip| ip.is_multicast() || ip == Ipv4Addr::BROADCAST);
+    if node_address.port() == 0 || is_group_address {
         return Err(ExitError::usage(format!(
             "no node can listen at {node_address}: give the address of its machine, and a port"
         )));
     }
-    if address.is_some_and(|address| UdpSocket::bind((address.ip(), 0)).is_ok()) {
+    let is_of_this_machine = ip.is_some_and(|ip| UdpSocket::bind((ip, 0)).is_ok());
+    if is_of_this_machine {
         return check_address(remote, node_address, replaced, RESERVE_FIRST).await;
     }
+
+    // Listen anyway: with network address translation, the members reach this machine at that address.
     let token = Uuid::new_v4();
-    // With network address translation, the members reach this machine there.
     let _listening = answer_at(node_address, token).await;
-    let (failed, asked) = unreached(remote, node_address, replaced, token).await?;
+    let Reachability { failed, asked } = test_reachability(remote, node_address, replaced, token).await?;
+    if failed.is_empty() {
+        return Ok(());
+    }
+
+    // Only a failure that would also occur once the node runs shows that the address is wrong.
     let why = format!("members cannot reach a new node at {node_address} ({})", failed.join("; "));
-    if !failed.is_empty() && failed.iter().filter(|why| is_hopeless(why)).count() * 2 >= asked {
+    let hopeless = failed.iter().filter(|failure| is_hopeless(failure)).count();
+    if hopeless * 2 >= asked {
         return Err(ExitError::failed(format!("{why}. Give the address that other machines use for the new one")));
     }
-    if !failed.is_empty() {
-        warn(&format!(
-            "{why}, and this machine does not have that address. Move the data directory to the machine that has, and start the node \
-             there. If the address is wrong, run `keelfs member remove {node_address}` on a node"
-        ));
-    }
+    warn(&format!(
+        "{why}, and this machine does not have that address. Move the data directory to the machine that has, and start the node \
+         there. If the address is wrong, run `keelfs member remove {node_address}` on a node"
+    ));
     Ok(())
 }
 
-/// Have each member connect to this address. Returns why some could not, and how many have tried.
-async fn unreached(
+/// Whether the members can connect to an address.
+struct Reachability {
+    /// For each member that could not connect, its id and the reason.
+    failed: Vec<String>,
+    /// How many members have tried.
+    asked: usize,
+}
+
+/// Have each member but `replaced` connect to this address, where it must get `token`.
+async fn test_reachability(
     remote: &Remote,
     node_address: &NodeAddress,
     replaced: Option<NodeId>,
     token: Uuid,
-) -> ExitResult<(Vec<String>, usize)> {
+) -> ExitResult<Reachability> {
     let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
     let attempts =
         members.map(async |(node, address)| Some((node, remote.reaches(address, node_address, token).await?)));
     let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
     let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
-    Ok((failed.collect(), results.len()))
+    Ok(Reachability { failed: failed.collect(), asked: results.len() })
 }
 
 /// Check that the members can connect to the new node: this process listens at its address, and each member tries to
-/// connect. `otherwise`: what to do if they can connect only while the node runs.
+/// connect. Fails if at least half of them cannot. `otherwise`: the advice if they can connect only while the node
+/// runs.
 pub async fn check_address(
     remote: &Remote,
     node_address: &NodeAddress,
@@ -138,7 +162,7 @@ pub async fn check_address(
             plain(&why)
         ))
     })?;
-    let (failed, asked) = unreached(remote, node_address, replaced, token).await?;
+    let Reachability { failed, asked } = test_reachability(remote, node_address, replaced, token).await?;
     if failed.is_empty() {
         return Ok(());
     }
@@ -166,11 +190,14 @@ pub async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> ExitRe
     init_new(remote, data, node).await
 }
 
+/// Initialise the data directory of a node that is a member already.
 async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> ExitResult {
-    let (cluster, roster) = (remote.cluster().await?, remote.roster().await?);
-    let at = |(node, entry): (&NodeId, &RosterEntry)| Some((*node, entry.member.address.parse().ok()?));
-    let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(at).collect();
-    // The replaced node may have the same address.
+    let cluster = remote.cluster().await?;
+    let roster = remote.roster().await?;
+    let with_address = |(id, entry): (&NodeId, &RosterEntry)| Some((*id, entry.member.address.parse().ok()?));
+    let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(with_address).collect();
+
+    // Leave out a replaced node that has the same address as the new one.
     let own = members.get(&node).cloned();
     members.retain(|member, node_address| *member == node || Some(&*node_address) != own.as_ref());
     let options = InitOptions { data: data.into(), cluster, node, members, joins: true };

@@ -1,4 +1,8 @@
 //! The node of this machine: how it becomes a member, and how it runs as a service.
+//!
+//! The node itself, `crate::node`, only needs a data directory and options. The steps around it are here: [`join`]
+//! creates the data directory of a new member, for which it asks the leader through [`changes`]. [`serve`] loads the
+//! certificate, starts the mount and the node, and reports to systemd.
 
 pub mod changes;
 pub mod join;

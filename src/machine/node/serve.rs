@@ -1,4 +1,4 @@
-//! Runs a node as a service: with its keys, its mount, and reports to the service manager.
+//! Runs a node as a service: with its certificate, its mount, and reports to the service manager.
 //!
 //! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and
 //! the mount, if there is one, works. Services that are started after it need not wait any more.
@@ -30,10 +30,10 @@ const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay until the next question.
 const USABLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often keys are tried again while the clock says that they are not valid.
+/// How often a certificate is tried again while the clock says that it is not valid.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns when the node has ended. Its mount continues. `keys`: the directory from which `options.keys` is loaded.
+/// Runs the node until it has ended. Its mount continues. `options.keys` is loaded from the directory `keys`.
 pub fn run_node(
     mut options: NodeOptions,
     keys: Option<&Path>,
@@ -41,14 +41,16 @@ pub fn run_node(
     mount: Option<NodeMount>,
 ) -> ExitResult {
     let data = options.data.clone();
-    let path = mount.as_ref().map(|mount| mount.path.clone());
+    let mount_point = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {
+        // The tasks in this set end when the node runs.
         let mut until_running = JoinSet::new();
         if let Some(directory) = keys {
             options.keys = Some(wait_for_keys(directory, &mut until_running).await?);
         }
         let is_ready = Arc::new(AtomicBool::new(false));
         reload_on_sighup(options.keys.clone(), is_ready.clone())?;
+
         let claim = Claim::new(options).await?.with_rewriting(rewriting);
         claim.lock_until_exit();
         if let Some(mount) = mount {
@@ -57,29 +59,31 @@ pub fn run_node(
             // Mount before the node serves, and also if it fails to start: the mount can use the other nodes.
             let _ = timeout(MOUNT_TIMEOUT, started.notified()).await;
         }
+
         let mut node = claim.start().await?;
         if notify::is_wanted() {
-            tokio::spawn(announce(node.proxy("readiness"), path.clone(), is_ready));
+            tokio::spawn(announce(node.proxy("readiness"), mount_point.clone(), is_ready));
         }
         drop(until_running);
         node.run().await
     });
+
     let is_removed = DataDirectory::is_removed(&data);
     if is_removed && ended.is_ok() {
         // A node that was removed while it was down learns of that at its start. systemd takes a service that ends
         // before it is ready for a failed one.
         notify::ready();
     }
-    if let Some(path) = path.and_then(|path| points::absolute(&path).ok()) {
+    if let Some(path) = mount_point.and_then(|path| points::absolute(&path).ok()) {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
     ended
 }
 
-/// Load the keys, as soon as they are valid by this machine's clock.
+/// Load the certificate, as soon as it is valid by this machine's clock.
 ///
-/// Expired keys cannot be told from a clock that is far ahead. Under systemd, which would never start the node again,
-/// the node waits for either to be corrected. Anybody else gets the error at once.
+/// An expired certificate cannot be told from a clock that is far ahead. systemd would never start a failed node again,
+/// so under systemd the node waits for either to be corrected. Any other caller gets that error at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
     let is_worth_waiting = |why| notify::is_wanted() || why != DateError::Expired;
     let mut why = match Keys::load(directory) {
@@ -87,6 +91,7 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
         Err(why) if why.date_error().is_some_and(is_worth_waiting) => why,
         Err(why) => return Err(ExitError::new(Exit::Setup, why.to_string())),
     };
+
     // The first process of a container ignores signals unless it listens for them.
     let mut signals = Signals::listen()?;
     until_running.spawn(async move {
@@ -95,6 +100,7 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
     });
     // `keelfs reload` must not end the process. Each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
+
     let mut reported = None;
     loop {
         if reported.as_ref() != Some(&why) {
@@ -112,8 +118,8 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
     }
 }
 
-/// Reload the keys on each SIGHUP. The service manager is told, once the node is ready: the end of a reload means the
-/// same to it.
+/// Reload the certificate on each SIGHUP. The service manager is told of a reload only once the node is ready, because
+/// it takes the end of a reload for readiness.
 fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> ExitResult {
     let mut hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     tokio::spawn(async move {
@@ -141,16 +147,15 @@ async fn announce(proxy: Proxy, mount: Option<PathBuf>, is_ready: Arc<AtomicBool
     if let Some(path) = mount {
         notify::status(&format!("waiting for the mount at {}", path.display()));
         let path = Arc::new(path);
-        let asked = || {
-            spawn_blocking({
-                let path = path.clone();
-                move || is_usable(&path)
-            })
-        };
-        while !matches!(asked().await, Ok(true)) {
+        while !is_mount_usable(path.clone()).await {
             sleep(USABLE_INTERVAL).await;
         }
     }
     is_ready.store(true, Ordering::Relaxed);
     notify::ready();
+}
+
+/// [`is_usable`] blocks, so it runs in another thread.
+async fn is_mount_usable(path: Arc<PathBuf>) -> bool {
+    spawn_blocking(move || is_usable(&path)).await.unwrap_or(false)
 }

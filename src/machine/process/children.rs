@@ -1,11 +1,13 @@
-//! The processes of a cluster: its nodes and its mounts. They are detached from the terminal, and found again
-//! through /proc.
+//! Starts, finds and ends the processes of nodes and mounts on this machine.
+//!
+//! These processes are detached from the terminal, and outlive the subcommand that has started them. So a later
+//! subcommand, such as `keelfs cluster stop`, must find them again. It searches `/proc` for their command lines.
 //!
 //! Decision: pid files are written only for users, and never read, because another process may have the number by now.
 //! A node's process is the one that runs `keelfs serve --data` on that directory. A mount's process is the one that
 //! runs `keelfs mount` for this cluster at that path. The name of the program file does not matter. Signals are sent
 //! through a pidfd that was opened before the process was checked, so they cannot reach a later process with the same
-//! number. A sandbox may have no pidfds; there the number has to do.
+//! number. A sandbox may have no pidfds; there, signals are sent by number.
 //!
 //! In another mount namespace (a container), the same path may lead to another directory. So data directories are
 //! compared by device and inode, and paths only with processes in our mount namespace.
@@ -29,6 +31,9 @@ use uuid::Uuid;
 
 /// How often to check whether a process has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long a process may take to end after SIGKILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a process serves. Both paths are absolute.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +62,7 @@ impl Daemon {
         proc::processes().find_map(|pid| Daemon::open(pid, service))
     }
 
+    /// All processes that provide this service.
     pub fn all(service: &Service) -> Vec<Daemon> {
         proc::processes().filter_map(|pid| Daemon::open(pid, service)).collect()
     }
@@ -67,9 +73,11 @@ impl Daemon {
             return None;
         }
         let handle = pidfd_open(Pid::from_raw(pid as i32)?, PidfdFlags::empty()).ok();
+        // Check again: another process may have got the number before the pidfd was opened.
         serves(pid, service).then_some(Daemon { pid, handle })
     }
 
+    /// Send a signal. It is no error if the process has ended.
     pub fn signal(&self, signal: Signal) -> ExitResult {
         let sent = match &self.handle {
             Some(handle) => pidfd_send_signal(handle, signal),
@@ -110,9 +118,8 @@ impl Daemon {
     /// The argument that follows this one on the command line of the process.
     pub fn option(&self, name: &str) -> Option<OsString> {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
-        let mut argv = line.split(|byte| *byte == 0);
-        argv.find(|arg| *arg == name.as_bytes())?;
-        argv.next().map(|arg| OsStr::from_bytes(arg).to_owned())
+        let mut from_name = line.split(|byte| *byte == 0).skip_while(|arg| *arg != name.as_bytes());
+        from_name.nth(1).map(|arg| OsStr::from_bytes(arg).to_owned())
     }
 
     /// The directory of a mount that a node, mount(8) or `--background` has started.
@@ -138,15 +145,17 @@ impl Daemon {
         proc::field(&status, "State:") == Some("T (stopped)")
     }
 
-    /// The pidfd becomes readable when the last thread has exited, and all files are closed. The command line vanishes
-    /// earlier, while the process still has its port and its data directory.
+    /// Whether the process has not ended yet. The pidfd becomes readable when the last thread has exited, and all files
+    /// are closed. The command line is no guide: it vanishes while the process still has its port and data directory.
     fn runs(&self) -> bool {
         let Some(handle) = &self.handle else {
             let Ok(status) = fs::read_to_string(format!("/proc/{}/status", self.pid)) else { return false };
-            return proc::field(&status, "State:") != Some("Z (zombie)")
-                || proc::field(&status, "Threads:") != Some("1");
+            let is_zombie = proc::field(&status, "State:") == Some("Z (zombie)");
+            let has_other_threads = proc::field(&status, "Threads:") != Some("1");
+            return !is_zombie || has_other_threads;
         };
-        poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&Timespec::default())) != Ok(1)
+        let ready = poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&Timespec::default()));
+        ready != Ok(1)
     }
 }
 
@@ -158,7 +167,7 @@ fn serves(pid: u32, service: &Service) -> bool {
         return false;
     }
     let Ok(line) = fs::read(format!("/proc/{pid}/cmdline")) else { return false };
-    let argv: Vec<&[u8]> = line.split(|b| *b == 0).collect();
+    let argv: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     match (service_of(&argv), service) {
         (Some(Service::Node(named)), Service::Node(data)) => is_same_directory(pid, &named, data),
         // Compare only the paths: a dead mount cannot be accessed. `keelfs cluster` passes absolute paths.
@@ -173,8 +182,8 @@ fn serves(pid: u32, service: &Service) -> bool {
 
 /// Whether the path `named` of this process leads to the directory `data`. Either path may contain links.
 fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
-    let found = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
-    match (seen_by(pid, named).map(found), stat(data).map(found)) {
+    let identity = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
+    match (seen_by(pid, named).map(identity), stat(data).map(identity)) {
         (Ok(theirs), Ok(ours)) => theirs == ours,
         // A directory was deleted or is not accessible: only the paths can be compared.
         _ => {
@@ -183,8 +192,8 @@ fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
             } else {
                 Ok(named.to_owned())
             };
-            let plain = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-            named.is_ok_and(|named| sees_our_mounts(pid) && plain(&named) == plain(data))
+            let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+            named.is_ok_and(|named| sees_our_mounts(pid) && resolved(&named) == resolved(data))
         }
     }
 }
@@ -219,11 +228,15 @@ fn is_named_keelfs(pid: u32) -> bool {
 /// Whether the process runs this program file, whatever its name. Uses only attributes that the kernel has in memory:
 /// reading others would block if the file is on a mount that hangs.
 fn runs_program(pid: u32, file: &Path) -> bool {
-    let found = |path: &Path| {
-        let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
-        Some((found.stx_dev_major, found.stx_dev_minor, found.stx_ino))
-    };
-    found(file).is_some_and(|file| found(Path::new(&format!("/proc/{pid}/exe"))) == Some(file))
+    let Some(wanted) = cached_identity(file) else { return false };
+    cached_identity(Path::new(&format!("/proc/{pid}/exe"))) == Some(wanted)
+}
+
+/// The device and the inode number of a file, from the kernel's memory.
+fn cached_identity(path: &Path) -> Option<((u32, u32), u64)> {
+    let stat = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+    let device = (stat.stx_dev_major, stat.stx_dev_minor);
+    Some((device, stat.stx_ino))
 }
 
 /// The service that a command line provides: `keelfs serve --data DIR`, or
@@ -233,12 +246,12 @@ fn service_of(argv: &[&[u8]]) -> Option<Service> {
     let path = |arg: &[u8]| PathBuf::from(OsStr::from_bytes(arg));
     match (*argv.get(1)?, *argv.get(2)?) {
         (b"serve", _) => {
-            let at = argv.iter().position(|w| *w == b"--data" || w.starts_with(b"--data="))?;
+            let at = argv.iter().position(|arg| *arg == b"--data" || arg.starts_with(b"--data="))?;
             let data = argv.get(at)?.strip_prefix(b"--data=").or_else(|| argv.get(at + 1).copied())?;
             Some(Service::Node(path(data)))
         }
         (b"mount", b"--own-session") => {
-            let at = argv.iter().position(|w| *w == b"--cluster")?;
+            let at = argv.iter().position(|arg| *arg == b"--cluster")?;
             let cluster = std::str::from_utf8(argv.get(at + 1)?).ok()?.parse().ok()?;
             Some(Service::Mount { path: path(argv.get(4)?), cluster })
         }
@@ -264,7 +277,7 @@ impl Detached<'_> {
         }
         command
             .args(&self.argv)
-            // The child's arguments name its keys.
+            // The child's arguments name its certificate directory.
             .env_remove(KEYS_VARIABLE)
             .current_dir("/")
             .stdin(Stdio::null())
@@ -313,17 +326,20 @@ pub fn end(servers: &[Daemon], limit: Duration) -> ExitResult<Vec<u32>> {
     }
     let deadline = Instant::now() + limit;
     let mut killed = Vec::new();
-    for server in servers.iter().filter(|s| !s.wait_ended(deadline)) {
+    for server in servers {
+        if server.wait_ended(deadline) {
+            continue;
+        }
         server.signal(Signal::KILL)?;
         killed.push(server.pid);
-        if !server.wait_ended(Instant::now() + Duration::from_secs(5)) {
+        if !server.wait_ended(Instant::now() + KILL_TIMEOUT) {
             return Err(ExitError::failed(format!("process {} does not end, not even after SIGKILL", server.pid)));
         }
     }
     Ok(killed)
 }
 
-/// Have the node and the mounts of this machine read their keys again.
+/// Have the node and the mounts of this machine read their certificates again.
 pub fn reload_all() -> ExitResult {
     for process in [Service::AnyNode, Service::AnyMount].iter().flat_map(Daemon::all) {
         process.signal(Signal::HUP)?;

@@ -1,4 +1,8 @@
 //! Processes on this machine: how children are started and ended, and where a process logs.
+//!
+//! There are two kinds of children. [`children`] handles other processes of keelfs, such as the mount that a node
+//! starts, which keep running. [`programs`] runs tools such as `systemctl`, and waits for their output. The remaining
+//! modules set up this process itself: its runtime, its log, and its protection from the OOM killer.
 
 pub mod children;
 pub mod oom;
@@ -11,6 +15,7 @@ use rustix::fs::Mode;
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
+/// The umask of this process. umask(2) reads the mask only by setting another one, so this does that only once.
 pub fn umask() -> u32 {
     static MASK: LazyLock<u32> = LazyLock::new(|| {
         let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
@@ -20,7 +25,8 @@ pub fn umask() -> u32 {
     *MASK
 }
 
-/// `None`: the call has not returned in time, and continues in its thread.
+/// Makes a blocking call in its own thread, with a time limit, because a call into a mount may never return. `None`:
+/// the call has not returned in time, and continues in its thread.
 pub fn within<T: Send + 'static>(limit: Duration, call: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || _ = sender.send(call()));

@@ -1,5 +1,5 @@
-//! Protects the process of a mount from the OOM killer. Its end fails all programs that use the mount, and `memory=`
-//! bounds its size.
+//! Protects the process of a mount from the OOM killer. If that process is killed, all programs that use the mount
+//! fail. The protection is safe, because the mount option `memory=` bounds the size of the process.
 
 use rustix::fs::{Mode, OFlags, open};
 use std::fs;
@@ -7,12 +7,12 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 const ADJUSTMENT: &str = "/proc/self/oom_score_adj";
-/// As for the system's D-Bus. At -1000, a control group that contains only the mount would hang at its limit.
+/// The value that the system's D-Bus has. At -1000, a cgroup that contains only the mount would hang at its limit.
 const PROTECTED: i32 = -900;
 /// Without CAP_SYS_RESOURCE, a process can at most undo a raise that it has inherited.
 const NEUTRAL: i32 = 0;
 
-/// Lower the score as far as this process may.
+/// Lower the OOM score of this process as far as it may.
 pub fn protect() {
     let inherited = fs::read_to_string(ADJUSTMENT).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(NEUTRAL);
     for adjustment in [NEUTRAL, PROTECTED] {

@@ -12,30 +12,33 @@ use std::time::{Duration, Instant};
 
 /// How long a program may take to answer a question. systemd allows itself 25 seconds.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// mount(8) gives its helpers no `PATH`.
+/// Where programs are searched without the variable `PATH`, which mount(8) does not give to its helpers.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin";
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
-/// Returns the output. Ctrl-C does not reach the program, so that the caller decides what an interruption means.
+/// Runs a program, and returns its standard output, trimmed. Fails if the program fails, or has not ended within the
+/// limit. Ctrl-C does not reach the program, so that the caller decides what an interruption means.
 pub fn run(command: &mut Command, limit: Duration) -> ExitResult<String> {
     let (output, failure) = output(command, limit)?;
     failure.map_or(Ok(output), Err)
 }
 
-/// The same, but also returns the output of a program that has failed.
+/// Like [`run`], but if the program exits with an error, this returns its output together with that error.
 pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Option<ExitError>)> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let what = || format!("cannot run `{line}`");
+
     let output = memory_file().context(what)?;
     let errors = memory_file().context(what)?;
     command.stdin(Stdio::null()).process_group(0);
-    // systemctl and Podman would report to the service of this process.
+    // With this variable, systemctl and Podman would send their notifications in the name of this process's service.
     command.env_remove("NOTIFY_SOCKET");
     command.stdout(output.try_clone().context(what)?).stderr(errors.try_clone().context(what)?);
+
     let mut child = command.spawn().context(what)?;
     match wait(&mut child, limit).context(what)? {
         Some(status) => {
@@ -50,6 +53,7 @@ pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Opt
     }
 }
 
+/// The file of a program in the [`search_path`].
 pub fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|file| file.exists())
 }
@@ -58,7 +62,7 @@ pub fn search_path() -> OsString {
     std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into())
 }
 
-/// Not a pipe, because a daemon that the program leaves behind would keep a pipe open.
+/// A file that takes a program's output. A pipe would not do: a daemon that the program leaves behind keeps it open.
 fn memory_file() -> io::Result<File> {
     Ok(memfd_create("output", MemfdFlags::CLOEXEC)?.into())
 }
@@ -70,6 +74,7 @@ fn text_of(mut file: File) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).trim().into())
 }
 
+/// Waits for the end of a child. `None`: the child still runs after the limit.
 fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let deadline = Instant::now() + limit;
     let mut interval = POLL_INTERVAL_MIN;

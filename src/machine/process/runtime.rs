@@ -16,8 +16,8 @@ pub fn block_on<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T>
     complete(&mut Builder::new_multi_thread(), future)
 }
 
-/// The same for a node or a mount, whose tasks share one thread. A change passes a dozen tasks, and with more threads
-/// they wake each other for longer than they work. Disks and long computations have other threads.
+/// Like [`block_on`], for a node or a mount, whose tasks share one thread. A change passes a dozen tasks, and with more
+/// threads they spend longer on waking each other than on their work. Disks and long computations have other threads.
 pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T> {
     let mut builder = Builder::new_multi_thread();
     if std::env::var_os(THREADS_VARIABLE).is_none() {

@@ -1,5 +1,9 @@
 //! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a
 //! limited size.
+//!
+//! Two processes take part. The one that the user has started [chooses](Log::choose) the log, and makes it the standard
+//! error of the serving process. For syslog and for a file of limited size, that is not enough. So the serving process
+//! then also gets the argument `--log-to`, from which it makes a [`LogWriter`].
 
 use crate::machine::console::{is_journal, warn};
 use crate::machine::error::{Context, ExitResult};
@@ -28,6 +32,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The longest part of a log file's name that comes from the mount point.
 const NAME_BYTES_MAX: usize = 200;
 
+/// The destination of a mount's log.
 pub enum Log {
     /// The standard error of this process, which already goes to the journal.
     Inherited,
@@ -40,7 +45,7 @@ pub enum Log {
 }
 
 impl Log {
-    /// The log of the mount at `dir`.
+    /// Chooses the log of the mount at `dir`. `named` is the file that the user has chosen, if any.
     pub fn choose(named: Option<&Path>, dir: &Path) -> ExitResult<Log> {
         if let Some(path) = named {
             let path = std::path::absolute(path).context(|| format!("cannot write {}", path.display()))?;
@@ -125,8 +130,8 @@ fn directory() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return "/var/log/keelfs".into();
     }
-    let of = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state = of("XDG_STATE_HOME").or_else(|| Some(of("HOME")?.join(".local/state")));
+    let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
     match state {
         Some(state) => state.join("keelfs"),
         None => std::env::temp_dir().join(format!("keelfs-{}", rustix::process::geteuid())),
@@ -140,12 +145,12 @@ fn make_directory(path: &Path) -> io::Result<()> {
 /// A unique file name for each mount point, such as `srv-shared.log` for `/srv/shared`.
 fn file_name(dir: &Path) -> String {
     let path = dir.as_os_str().as_bytes();
-    let letter = |byte: &u8| match byte {
+    let encode = |byte: &u8| match byte {
         b'/' => "-".to_owned(),
         b'.' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(*byte).to_string(),
         other => format!("%{other:02x}"),
     };
-    let name: String = path.strip_prefix(b"/").unwrap_or(path).iter().map(letter).collect();
+    let name: String = path.strip_prefix(b"/").unwrap_or(path).iter().map(encode).collect();
     if name.len() <= NAME_BYTES_MAX {
         format!("{name}.log")
     } else {
@@ -158,7 +163,7 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).append(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(path)
 }
 
-/// Remove the log file of a mount that has ended, if nothing was logged.
+/// Remove the log file of a mount that has ended, if nothing was logged. `argument` is that of `--log-to`.
 pub fn remove_if_empty(argument: &OsStr) {
     if argument != SYSLOG_ARGUMENT && std::fs::metadata(argument).is_ok_and(|file| file.is_file() && file.len() == 0) {
         // If this fails, the empty file stays.
@@ -178,7 +183,7 @@ impl LogWriter {
             let options = libc::LOG_PID;
             // SAFETY: the C library keeps the pointer, which points to a constant.
             unsafe { libc::openlog(c"keelfs".as_ptr(), options, libc::LOG_DAEMON) };
-            // Standard error is /dev/null.
+            // Standard error is /dev/null, so the message of a panic would be lost there.
             std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
             return Ok(LogWriter::Syslog);
         }

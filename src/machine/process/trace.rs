@@ -1,4 +1,9 @@
 //! Logging of the process, by default to standard error.
+//!
+//! Users filter the log by the *parts* of the program, as in `KEELFS_LOG=keelfs::raft=debug`. But `tracing` knows an
+//! event by its *target*, the path of its module, and that is `keelfs_raft::…`, because the part is a separate crate.
+//! Filters of earlier releases must keep working. So this module translates filters from parts to targets, and log
+//! lines from targets back to parts.
 
 use super::system_log::LogWriter;
 use crate::fuse::log_of_killed_caller;
@@ -17,7 +22,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 const LOG_VARIABLE: &str = "KEELFS_LOG";
-/// The released names of the program's parts, which filters and lines use, and their names in the compiler.
+/// Pairs of a part, as filters and log lines name it, and a target that belongs to the part.
 const PARTS: [(&str, &str); 10] = [
     ("keelfs::cli", "keelfs::machine"),
     ("keelfs::telemetry", "keelfs_base::telemetry"),
@@ -31,42 +36,52 @@ const PARTS: [(&str, &str); 10] = [
     ("keelfs::fuse", "keelfs_fuse"),
 ];
 
-/// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`.
+/// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`. With
+/// `must_not_wait`, another thread writes the lines. Only that thread uses `writer`.
 pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
-    let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
-    let wanted = by_crate(wanted);
-    let (filter, bad) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
+    let wanted = by_crate(std::env::var(LOG_VARIABLE).unwrap_or_default());
+    let (filter, filter_error) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
         Ok(filter) => (filter, None),
         Err(why) => (EnvFilter::new(default), Some(why)),
     };
-    let is_journal = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
+
+    let needs_priorities = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
     if must_not_wait {
-        lines::start(move |line| writer.as_ref().map_or_else(|| stderr().write_all(line), |mut to| to.write_all(line)));
-        extern "C" fn flush() {
-            let _ = Lines.flush();
-        }
-        // SAFETY: the function does not panic, and does not end the process.
-        unsafe { libc::atexit(flush) };
+        write_in_background(writer);
     }
-    let lines = fmt::layer().with_writer(|| Lines).with_ansi(false);
-    let lines = if is_journal {
-        lines.event_format(ByPart(Journal::default())).boxed()
+    let layer = fmt::layer().with_writer(|| Lines).with_ansi(false);
+    let layer = if needs_priorities {
+        layer.event_format(ByPart(Journal::default())).boxed()
     } else {
-        lines.map_event_format(ByPart).boxed()
+        layer.map_event_format(ByPart).boxed()
     };
-    tracing_subscriber::registry().with(filter).with(KilledCallers).with(lines).init();
-    if let Some(why) = bad {
+    tracing_subscriber::registry().with(filter).with(KilledCallers).with(layer).init();
+
+    if let Some(why) = filter_error {
         tracing::warn!("{LOG_VARIABLE} is ignored: {why}; examples: debug; info,keelfs::raft=debug");
     }
 }
 
-/// Repeats each directive for all crates and modules that hold the code of its part.
+/// Starts the thread that writes the lines, and flushes its queue when the process exits.
+fn write_in_background(writer: Option<LogWriter>) {
+    lines::start(move |line| match writer.as_ref() {
+        Some(mut writer) => writer.write_all(line),
+        None => stderr().write_all(line),
+    });
+    extern "C" fn flush() {
+        let _ = Lines.flush();
+    }
+    // SAFETY: the function does not panic, and does not end the process.
+    unsafe { libc::atexit(flush) };
+}
+
+/// Translates a filter: repeats each directive that names a part for all targets of that part.
 fn by_crate(filter: String) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
         directives.push(directive.to_owned());
         for (part, target) in PARTS {
-            // `keelfs::client` is no part of `keelfs::cli`.
+            // Only whole names match: `keelfs::client` does not belong to `keelfs::cli`.
             if let Some((before, after)) = directive.split_once(part)
                 && !after.starts_with(char::is_alphanumeric)
             {
@@ -77,7 +92,7 @@ fn by_crate(filter: String) -> String {
     directives.join(",")
 }
 
-/// Names the source of a line as filters do, in whichever crate it is.
+/// Wraps a format, and replaces the target in each line with its part, which is the name that filters use.
 struct ByPart<F>(F);
 
 impl<S, N, F: FormatEvent<S, N>> FormatEvent<S, N> for ByPart<F>
@@ -138,6 +153,7 @@ impl<S: Subscriber> Layer<S> for KilledCallers {
     }
 }
 
+/// The fields of an event that a library has logged through the crate `log`.
 #[derive(Default)]
 struct LibraryEvent {
     target: String,

@@ -6,8 +6,8 @@
 //! The node reads the options at its start, which takes long with many files. So if the old mount can use the other
 //! nodes meanwhile, the node restarts before any user stops.
 //!
-//! Deliberately absent: handing the FUSE device to a new process. The inodes, handles and locks of the kernel would have
-//! to mean the same in two releases. So nothing here talks to the running mount, which may be of any release.
+//! Deliberately absent: handing the FUSE device to a new process. The inodes, handles and locks of the kernel would
+//! have to mean the same in two releases. So nothing here talks to the running mount, which may be of any release.
 
 mod mounts;
 mod users;
@@ -28,23 +28,28 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use users::Stopped;
 
-/// In a loop over the machines, the previous node may need a moment to catch up.
+/// How long to wait until the majority can spare this node. If the command runs on one machine after another, the
+/// previous node may need a moment to catch up.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// What a successful remount has done.
 pub struct Remounted {
+    /// The mount points.
     pub points: Vec<String>,
     /// The names of services and containers.
     pub restarted: Vec<String>,
 }
 
-/// Only for root. `force`: also restart a node that the majority needs. `show_step` gets a line before each stop and start.
+/// Remounts; only root can do that. `force`: also restart a node that the majority needs. `show_step` gets a line
+/// before each stop and start.
 pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
     let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(REMOUNT_LOCK);
     let lock = lock.context(|| format!("cannot open {REMOUNT_LOCK}"))?;
     fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| ExitError::failed("another `keelfs remount` runs: wait for its end"))?;
+
     let mounts = Mounts::wanted()?;
     let is_node_spare = check(&mounts, local, force)
         .await
@@ -69,7 +74,7 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
     outcome(failures, &mounts, &stopped)
 }
 
-/// Returns whether this machine has a node that the majority does not need.
+/// Makes all checks. Returns whether this machine has a node that the majority does not need.
 async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult<bool> {
     mounts.check(local).await?;
     users::check(mounts)?;
@@ -79,6 +84,8 @@ async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult<bool> 
     Ok(is_node_spare)
 }
 
+/// Returns whether the majority can do without this node. If it cannot, this fails, unless the pause is forced or
+/// unavoidable.
 async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
     let own = DataDirectory::read_identity(&host::mounts::data_of_node())?.node;
     let deadline = Instant::now() + SPARE_TIMEOUT;
@@ -102,29 +109,36 @@ async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
     }
 }
 
+/// The result of the command: the first failure, with the others as warnings, or else what was done.
 fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &Stopped) -> ExitResult<Remounted> {
     let mut failures = failures.into_iter();
     if let Some(first) = failures.next() {
-        failures.for_each(|failure| warn(&failure.message));
+        for failure in failures {
+            warn(&failure.message);
+        }
         return Err(first);
     }
     let points: Vec<_> = mounts.points().iter().map(|point| point.to_string_lossy().into_owned()).collect();
     Ok(Remounted { points, restarted: stopped.names() })
 }
 
-/// These signals no longer end the process, which would leave the users stopped. The login may end together with a
-/// container, such as that of a VPN.
+/// Catches SIGINT, SIGTERM and SIGHUP, because the end of this process would leave the users of the mounts stopped. A
+/// hangup is likely: the login may end together with a container, such as that of a VPN.
 struct Interruption([Signal; 3]);
 
 impl Interruption {
     fn listen() -> ExitResult<Interruption> {
         let listen = |kind| signal(kind).context(|| "cannot listen for signals".into());
         let interrupt = listen(SignalKind::interrupt())?;
-        Ok(Interruption([interrupt, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?]))
+        let terminate = listen(SignalKind::terminate())?;
+        let hangup = listen(SignalKind::hangup())?;
+        Ok(Interruption([interrupt, terminate, hangup]))
     }
 
+    /// Fails if one of the signals has arrived.
     fn check(&mut self) -> ExitResult {
-        if self.0.iter_mut().any(|signal| signal.recv().now_or_never().is_some()) {
+        let has_arrived = self.0.iter_mut().any(|signal| signal.recv().now_or_never().is_some());
+        if has_arrived {
             return Err(ExitError::failed("interrupted: the mounts stay as they were"));
         }
         Ok(())

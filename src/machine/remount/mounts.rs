@@ -1,4 +1,10 @@
-//! Checks, ends and makes the mounts. The node and systemd make them as at boot, so they do not belong to a login.
+//! The mounts that `keelfs remount` replaces: it checks them, unmounts them, and has them made again.
+//!
+//! A machine may show the tree in three ways. The node or a line of fstab makes a mount with a process of its own, such
+//! as `/srv/shared`: an *original*. Other lines of fstab bind its directories elsewhere. And an administrator may have
+//! made further bind mounts by hand. Each of them keeps the old process alive, so all are unmounted, and all come back.
+//!
+//! The node and systemd make the new mounts as at boot, so that they do not belong to a login.
 
 use crate::fuse;
 use crate::fuse::table::MountInfo;
@@ -25,18 +31,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A call that passes through a mount, such as one of `df`, makes it busy for a moment.
+/// How long an unmount is retried. A call that passes through a mount, such as one of `df`, makes it busy for a moment.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A node reads its data before it is ready.
+/// How long a mount or a restart of the node may take. A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// A node that runs mounts much sooner, unless a hidden user keeps the process of the old mount alive.
+/// How long a running node may take to mount. It is much faster, unless a hidden user keeps the old mount's process
+/// alive.
 const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the settings and fstab ask for, whether it is mounted or not.
 pub struct Mounts {
+    /// The mount point of the node.
     of_node: Option<PathBuf>,
-    /// The bind mounts come last.
+    /// The lines of fstab, with the bind mounts last.
     lines: Vec<FstabLine>,
 }
 
@@ -44,11 +52,12 @@ pub struct Mounts {
 struct Bind {
     source: PathBuf,
     target: PathBuf,
-    /// `None`: those of the source.
+    /// The flags of the mount, such as `ro`. `None`: those of the source.
     flags: Option<String>,
 }
 
 impl Mounts {
+    /// Reads the settings and fstab. Fails if they ask for no mount.
     pub fn wanted() -> ExitResult<Mounts> {
         let resolved = |path: PathBuf| points::absolute(&path).unwrap_or(path);
         let lines = host::mounts::of_fstab().into_iter().map(|mut line| {
@@ -56,7 +65,7 @@ impl Mounts {
             line
         });
         let mounts = Mounts { of_node: host::mounts::of_node().map(resolved), lines: lines.collect() };
-        if mounts.origins().next().is_none() {
+        if mounts.originals().next().is_none() {
             return Err(ExitError::failed(format!(
                 "neither a node nor {FSTAB} mounts keelfs on this machine: repeat a mount that was made by hand with \
                  `keelfs umount` and `keelfs mount`"
@@ -69,14 +78,19 @@ impl Mounts {
         self.of_node.is_some()
     }
 
+    /// All mount points, including those of bind mounts.
     pub fn points(&self) -> Vec<&Path> {
         self.of_node.as_deref().into_iter().chain(self.lines.iter().map(|line| line.target.as_path())).collect()
     }
 
     /// The mount points that have a process of their own.
-    fn origins(&self) -> impl Iterator<Item = &Path> {
+    fn originals(&self) -> impl Iterator<Item = &Path> {
         let of_fstab = self.lines.iter().filter(|line| !line.is_bind()).map(|line| line.target.as_path());
         self.of_node.as_deref().into_iter().chain(of_fstab)
+    }
+
+    fn is_original(&self, entry: &MountInfo) -> bool {
+        self.originals().any(|point| point == entry.path)
     }
 
     /// What is mounted at these points now, and all other places that show the same mounts. The latest comes last.
@@ -115,7 +129,7 @@ impl Mounts {
 
     /// Make the queued changes durable.
     pub fn sync(&self) -> ExitResult {
-        for point in self.origins() {
+        for point in self.originals() {
             let shown = point.display();
             match points::sync(point) {
                 Ok(()) => {}
@@ -131,13 +145,16 @@ impl Mounts {
         Ok(())
     }
 
-    /// The node becomes ready only with a working mount, and systemd stops the units that require the node.
+    /// Whether the node can restart while the mount and its users keep running. The mount must work, because the node
+    /// becomes ready only then. And no running unit may require the node, because systemd would stop that unit.
     pub fn can_outlast_node(&self) -> ExitResult<bool> {
         let affected = units::running_with_dependents(vec![NODE_UNIT.into()])?;
-        Ok(affected.iter().all(|unit| unit.name == NODE_UNIT) && self.of_node.as_deref().is_some_and(points::is_usable))
+        let affects_only_node = affected.iter().all(|unit| unit.name == NODE_UNIT);
+        Ok(affects_only_node && self.of_node.as_deref().is_some_and(points::is_usable))
     }
 
-    /// Returns the failures. After a failed unmount, what is unmounted already is mounted again.
+    /// Unmounts everything, mounts again, and returns the failures. After a failed unmount, what is unmounted already
+    /// is mounted again.
     pub fn replace(&self, has_node_restarted: bool) -> Vec<ExitError> {
         if let Err(why) = self.sync() {
             return vec![why];
@@ -146,31 +163,41 @@ impl Mounts {
         let binds = self.binds_by_hand(&entries);
         let mut servers = Daemon::all(&Service::AnyMount);
         servers.retain(|server| entries.iter().any(|entry| server.mount_point().as_ref() == Some(&entry.path)));
-        let mut failures = Vec::from_iter(self.unmount(&entries).err());
+
+        let mut failures = Vec::new();
+        failures.extend(self.unmount(&entries).err());
         wait_for_ends(&servers);
+
         failures.extend(self.mount(has_node_restarted));
-        failures.extend(binds.iter().filter(|bind| is_missing(&bind.target)).filter_map(|bind| bind.make().err()));
+        for bind in &binds {
+            if is_missing(&bind.target) {
+                failures.extend(bind.make().err());
+            }
+        }
         failures
     }
 
+    /// The entries that neither the settings nor fstab name, in a form in which they can be mounted again.
     fn binds_by_hand(&self, entries: &[MountInfo]) -> Vec<Bind> {
         let points = self.points();
-        let bind = |entry: &MountInfo| {
-            let is_origin = |other: &&MountInfo| self.origins().any(|point| point == other.path);
-            let origin = entries.iter().filter(is_origin).find(|origin| origin.device == entry.device)?;
-            let source = origin.path.join(entry.root.strip_prefix("/").ok()?).components().collect();
-            let flags = (entry.flags != origin.flags).then(|| entry.flags.clone());
-            Some(Bind { source, target: entry.path.clone(), flags })
-        };
-        entries.iter().filter(|entry| !points.contains(&entry.path.as_path())).filter_map(bind).collect()
+        let by_hand = entries.iter().filter(|entry| !points.contains(&entry.path.as_path()));
+        by_hand.filter_map(|entry| self.as_bind(entry, entries)).collect()
     }
 
-    /// Not through systemd, which would also stop each engine that requires a mount.
+    /// Describes an entry as a bind mount of the original that has the same device.
+    fn as_bind(&self, entry: &MountInfo, entries: &[MountInfo]) -> Option<Bind> {
+        let original = entries.iter().find(|other| self.is_original(other) && other.device == entry.device)?;
+        let source = original.path.join(entry.root.strip_prefix("/").ok()?).components().collect();
+        let flags = (entry.flags != original.flags).then(|| entry.flags.clone());
+        Some(Bind { source, target: entry.path.clone(), flags })
+    }
+
+    /// Unmounts the bind mounts, and then the originals, each from the latest to the earliest. This does not go through
+    /// systemd, which would also stop each engine that requires a mount.
     fn unmount(&self, entries: &[MountInfo]) -> ExitResult {
-        let is_origin = |entry: &&MountInfo| self.origins().any(|point| point == entry.path);
-        let (origins, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(is_origin);
-        for MountInfo { path, .. } in binds.into_iter().chain(origins) {
-            // A program that starts meanwhile must not write to the local disk.
+        let (originals, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(|entry| self.is_original(entry));
+        for MountInfo { path, .. } in binds.into_iter().chain(originals) {
+            // Close the directory under a bind mount: a program that starts meanwhile must not write to the local disk.
             if self.lines.iter().any(|line| line.is_bind() && line.target == *path)
                 && let Ok(point) = points::underneath(path)
             {
@@ -181,10 +208,12 @@ impl Mounts {
         Ok(())
     }
 
+    /// Has the node and systemd make their missing mounts, and returns the failures.
     fn mount(&self, has_node_restarted: bool) -> Vec<ExitError> {
         let mut failures = Vec::new();
         if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
-            // At once: if the old mount has ended with an error, the running node would mount with its old options.
+            // The node comes first: if the old mount has ended with an error, a node that has not restarted would soon
+            // mount by itself, with its old options.
             let mounted = if has_node_restarted { mount_by_running_node(point) } else { restart_node() };
             failures.extend(mounted.err());
         }
@@ -212,6 +241,7 @@ fn is_missing(point: &Path) -> bool {
     points::found(point) != Found::Ours
 }
 
+/// Fails unless systemd can restart the node, and the node could then mount.
 async fn check_node(local: &Local) -> ExitResult {
     if !manager::has_node_unit() {
         let why = "systemd does not run the node: stop the programs, run `keelfs umount`, and restart the node";
@@ -219,7 +249,8 @@ async fn check_node(local: &Local) -> ExitResult {
     }
     let settings = local.settings_of_package().ok_or_else(|| ExitError::setup(format!("cannot read {SETTINGS}")))?;
     check_options(&fuse::split(&settings.options.join(",")), SETTINGS)?;
-    check_keys(settings.tls.as_deref().map(Keys::load).transpose()?.as_ref())?;
+    let keys = settings.tls.as_deref().map(Keys::load).transpose()?;
+    check_keys(keys.as_ref())?;
     check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?, "/").await
 }
 
@@ -229,7 +260,7 @@ fn check_options(options: &[String], file: &str) -> ExitResult {
     parsed.map(drop).context(|| format!("cannot use the options in {file}"))
 }
 
-/// A majority responds, and has the directory to mount.
+/// Fails unless a majority responds, and has the directory to mount.
 async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
     let found = remote.tree().await?.ask(ask::resolve(directory.as_bytes())).await;
     found.map(drop).map_err(|why: Failure| ExitError::call("mount", format!("{directory} of the tree"), &why))
@@ -237,9 +268,11 @@ async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
 
 fn unmount(point: &Path) -> ExitResult {
     let deadline = Instant::now() + BUSY_TIMEOUT;
-    // The unmount of another place may have reached this one.
+    // The mount may be gone already, because the kernel propagates the unmount of another place.
     while !is_missing(point) {
-        if fuse::try_unmount(point, Unmount::Clean).context(|| format!("cannot unmount {}", point.display()))? {
+        let is_unmounted =
+            fuse::try_unmount(point, Unmount::Clean).context(|| format!("cannot unmount {}", point.display()))?;
+        if is_unmounted {
             break;
         }
         if Instant::now() >= deadline {
@@ -253,11 +286,13 @@ fn unmount(point: &Path) -> ExitResult {
     Ok(())
 }
 
-/// So the locks of the old mounts are free. No process is killed, because it may have changes to send.
+/// Waits until the processes of the unmounted mounts have ended, so that their locks are free. No process is killed,
+/// because it may have changes to send.
 fn wait_for_ends(servers: &[Daemon]) {
     let deadline = Instant::now() + MOUNT_END_TIMEOUT;
     for server in servers.iter().filter(|server| server.mount_point().is_some_and(|point| is_missing(&point))) {
-        if !server.wait_ended(deadline) {
+        let has_ended = server.wait_ended(deadline);
+        if !has_ended {
             warn(&format!("process {} still serves a former mount, until its last user ends", server.pid));
         }
     }
@@ -267,6 +302,7 @@ pub fn restart_node() -> ExitResult {
     units::order("restart", &[NODE_UNIT.into()], MOUNT_TIMEOUT)
 }
 
+/// Asks the running node to mount, and restarts the node if that does not work.
 fn mount_by_running_node(point: &Path) -> ExitResult {
     let deadline = Instant::now() + RUNNING_NODE_TIMEOUT;
     let asked = manager::begin_mount_of_node();
@@ -295,7 +331,7 @@ fn mount_line(line: &FstabLine) -> ExitResult {
     Ok(())
 }
 
-/// Otherwise a bind mount could show the local directory under the mount.
+/// Fails unless the source of a bind mount is in a keelfs mount. The bind mount would show the local directory instead.
 fn check_source(source: &Path, target: &Path) -> ExitResult {
     if source.ancestors().all(is_missing) {
         return Err(ExitError::failed(format!("cannot mount {}: its source is not mounted", target.display())));

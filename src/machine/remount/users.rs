@@ -1,5 +1,9 @@
 //! Stops the services and containers that use the mounts, and starts them again.
 //!
+//! A mount can be replaced only when nothing holds it. For example, a web server with a volume in the mount is stopped
+//! before the unmount, and started afterwards. keelfs stops only what it can start again without harm. For any other
+//! user, such as a shell or a running job, the command fails.
+//!
 //! A service is stopped only if its unit says that it needs a mount, or a container names it. The cgroup of any
 //! other service may hold logins or jobs, as those of sshd and cron do.
 
@@ -17,9 +21,10 @@ use std::time::{Duration, Instant};
 
 /// How long all services may take to stop, or to start. Each has its own limit too.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// While a slow container stops, Swarm may replace a fast one.
+/// How often the containers are listed and stopped. While a slow container stops, Swarm may replace a fast one.
 const ROUNDS_MAX: usize = 3;
-/// By default, an engine waits twice as long for a container that ignores its signal.
+/// A stop that takes this long gets a warning. By default, an engine waits twice as long for a container that ignores
+/// its signal.
 const SLOW_STOP: Duration = Duration::from_secs(5);
 const PROGRAMS_SHOWN: usize = 5;
 
@@ -32,19 +37,28 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         let why = format!("this command runs in {}, which it would stop: run it with `systemd-run`", service.name);
         return Err(ExitError::failed(why));
     }
+
     let mut users = mount_users::find(&mounts.entries());
     let containers = containers(mounts, &users)?;
     if let Some(paused) = containers.iter().find(|container| container.status == "paused") {
         let why = format!("the container {} uses the mount, and is paused: unpause or stop it", paused.name);
         return Err(ExitError::failed(why));
     }
-    // A service stops its own containers. Only Podman's label says which those are, so the others are checked later.
+
+    // A service stops its own containers, so these need no check. But only Podman's label says which they are. If a
+    // service without such a container calls an engine, it may own any container, and the check waits until it has
+    // stopped.
     let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
     let mut unlabeled = services.iter().filter(|service| !containers.iter().any(|container| owns(service, container)));
-    if !unlabeled.any(calls_engine) {
+    let has_unknown_owner = unlabeled.any(calls_engine);
+    if !has_unknown_owner {
         let is_ownerless = |container: &&Container| !services.iter().any(|service| owns(service, container));
-        containers.iter().filter(is_ownerless).try_for_each(check_restartable)?;
+        for container in containers.iter().filter(is_ownerless) {
+            check_restartable(container)?;
+        }
     }
+
+    // Each remaining process belongs to nothing that this command would stop.
     users.retain(|user| !services.iter().any(|service| user.is_in(&service.cgroup)));
     users.retain(|user| !containers.iter().any(|container| is_part_of(user, container)));
     if users.is_empty() { Ok(()) } else { Err(in_use(&users)) }
@@ -62,15 +76,17 @@ fn in_use(users: &[MountUser]) -> ExitError {
     ))
 }
 
+/// Whether a service seems to run containers: its commands or its processes name Docker or Podman.
 fn calls_engine(service: &Unit) -> bool {
     let names_engine = |text: &str| text.contains("docker") || text.contains("podman");
     let mut processes = proc::processes().filter_map(MountUser::read).filter(|process| process.is_in(&service.cgroup));
     names_engine(&service.commands) || processes.any(|process| names_engine(&process.name))
 }
 
+/// Fails if a container could not or should not be started again after a stop.
 fn check_restartable(container: &Container) -> ExitResult {
     let why = match &container.swarm_service {
-        // A worker cannot ask, but cannot force a new task either.
+        // On a worker, the question fails. That is harmless, because a worker cannot force a new task either.
         Some(service) if swarm::is_job(service).unwrap_or(false) => "is a job of Swarm".into(),
         None if container.is_deleted_by_stop => "a stop would delete it (--rm)".into(),
         None if container.is_supervised => "only its supervisor may start it".into(),
@@ -91,17 +107,26 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     if !manager::has_systemd() {
         return Ok(Vec::new());
     }
+
+    // The units that provide the mounts.
     let mut providers =
         mounts.points().iter().map(|point| manager::mount_unit(point)).collect::<ExitResult<Vec<_>>>()?;
-    providers.extend(mounts.has_node().then(|| NODE_UNIT.into()));
+    if mounts.has_node() {
+        providers.push(NODE_UNIT.into());
+    }
+
+    // The services that start after them, and the owners of containers. A container of a unit must be stopped through
+    // that unit, which would otherwise delete it.
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
-    // A stop of such a container would make its unit delete it.
-    names.extend(containers(mounts, &mount_users::find(&mounts.entries()))?.into_iter().filter_map(|own| own.unit));
-    names.retain(|name| name.ends_with(".service") && !is_kept(name));
-    let mut services = units::running_with_dependents(names)?;
-    services.retain(|service| !(service.is_job && service.has_exited));
-    // A finished job counts only if it stops with another service.
-    let services = units::running_with_dependents(services.into_iter().map(|service| service.name).collect())?;
+    let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
+    names.extend(containers.into_iter().filter_map(|container| container.unit));
+    names.retain(|name| name.ends_with(".service") && !is_never_stopped(name));
+
+    // A finished job counts only if it stops with another service. So drop these jobs, and follow the rest again.
+    let mut candidates = units::running_with_dependents(names)?;
+    candidates.retain(|service| !(service.is_job && service.has_exited));
+    let services = units::running_with_dependents(candidates.into_iter().map(|service| service.name).collect())?;
+
     let Some(job) = services.iter().find(|service| service.is_unfinished_job()) else { return Ok(services) };
     let name = shell_word(job.name.as_ref());
     Err(ExitError::failed(format!(
@@ -110,7 +135,7 @@ fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     )))
 }
 
-fn is_kept(unit: &str) -> bool {
+fn is_never_stopped(unit: &str) -> bool {
     must_keep_running(unit) || unit.starts_with("systemd-")
 }
 
@@ -120,7 +145,8 @@ fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>
     for engine in Engine::ALL {
         all.extend(engine.containers()?.into_iter().flatten().filter(Container::runs));
     }
-    // By its sources, a container also counts if its volume is on an earlier mount.
+
+    // The sources of a container count too, because its volume may be on an earlier mount at the same path.
     let (mut pending, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
         users.iter().any(|user| is_part_of(user, container))
             || mounts.points().iter().any(|point| container.has_source_in(point))
@@ -137,7 +163,7 @@ fn is_part_of(process: &MountUser, container: &Container) -> bool {
     process.pid == container.pid || process.cgroups.iter().any(|path| path.contains(&container.id))
 }
 
-/// What the command has begun to stop.
+/// The services and containers that the command has begun to stop, and so must start again.
 pub struct Stopped<'a> {
     services: Vec<Unit>,
     containers: Vec<Container>,
@@ -154,34 +180,43 @@ impl<'a> Stopped<'a> {
         services.chain(self.containers.iter().map(|container| container.name.clone())).collect()
     }
 
-    /// Services come first, because a service may stop its own containers. `may_continue` is asked between the steps.
+    /// Stops all users of the mounts. Services come first, because a service may stop its own containers. Between the
+    /// steps, an error of `may_continue` ends the work.
     pub fn stop_users(&mut self, mounts: &Mounts, may_continue: &mut dyn FnMut() -> ExitResult) -> ExitResult {
         self.services = services(mounts)?;
         let names: Vec<String> = self.services.iter().map(|service| service.name.clone()).collect();
-        names.iter().for_each(|name| self.tell("stopping", name));
+        for name in &names {
+            self.tell("stopping", name);
+        }
         units::order("stop", &names, SERVICES_TIMEOUT)?;
+
         for _ in 0..ROUNDS_MAX {
             may_continue()?;
             let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
             if containers.is_empty() {
                 break;
             }
-            containers.iter().try_for_each(check_restartable)?;
+            for container in &containers {
+                check_restartable(container)?;
+            }
             self.stop_containers(&containers)?;
         }
+
         may_continue()?;
         let users = mount_users::find(&mounts.entries());
         if users.is_empty() { Ok(()) } else { Err(in_use(&users)) }
     }
 
     fn stop_containers(&mut self, containers: &[Container]) -> ExitResult {
-        containers.iter().for_each(|container| self.tell("stopping", &container.name));
+        for container in containers {
+            self.tell("stopping", &container.name);
+        }
         self.containers.retain(|known| containers.iter().all(|container| container.id != known.id));
         self.containers.extend_from_slice(containers);
         engines::in_parallel(containers, stop_container).into_iter().collect()
     }
 
-    /// Returns the failures. None of them keeps the others from starting.
+    /// Starts all that was stopped, and returns the failures. No failure keeps the others from starting.
     pub fn start_again(&mut self) -> Vec<ExitError> {
         let mut failures = Vec::new();
         self.containers.sort_by_key(Container::start_order);
@@ -189,10 +224,12 @@ impl<'a> Stopped<'a> {
             self.tell("starting", &container.name);
             failures.extend(container.start().err());
         }
+
         let mut awaited = Vec::new();
         for service in &self.services {
             self.tell("starting", &service.name);
-            // A one-shot unit with Restart=, such as the nightly backup, is activating for as long as it works.
+            // Do not wait for a one-shot unit with Restart=, such as the nightly backup, which is activating for as
+            // long as it works.
             if service.state == "activating" {
                 failures.extend(units::begin_anew(&service.name).err());
             } else {
@@ -200,7 +237,10 @@ impl<'a> Stopped<'a> {
             }
         }
         failures.extend(units::order("start", &awaited, SERVICES_TIMEOUT).err());
-        self.containers.iter().for_each(replace_task);
+
+        for container in &self.containers {
+            replace_task(container);
+        }
         failures
     }
 
@@ -209,7 +249,7 @@ impl<'a> Stopped<'a> {
     }
 }
 
-/// All other users stay stopped until the slowest container has ended.
+/// Stops a container, and warns if it is slow: all other users stay stopped until the slowest container has ended.
 fn stop_container(container: &Container) -> ExitResult {
     let begun = Instant::now();
     container.stop()?;
@@ -220,7 +260,8 @@ fn stop_container(container: &Container) -> ExitResult {
     Ok(())
 }
 
-/// On a worker, Swarm cannot be asked. The new mount then reports a task that has not come back.
+/// If the container was a task of Swarm, makes sure that it gets a successor. On a worker, Swarm cannot be asked. The
+/// new mount then reports a task that has not come back.
 fn replace_task(container: &Container) {
     if let Some(service) = &container.swarm_service
         && swarm::replace(container, service).is_err()

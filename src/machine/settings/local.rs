@@ -1,4 +1,8 @@
-//! The node of this machine, as the subcommands find it that work on its data: by their flags, or else by its settings.
+//! The node of this machine, as subcommands find it: by their flags, or else by the machine's settings.
+//!
+//! After `keelfs setup`, root can run `keelfs status` without any flag. The settings name the data directory and the
+//! certificate, and the data directory names the cluster and its members. A client has no data directory, and lists the
+//! nodes in [`NODES`] instead.
 
 use super::{SETTINGS, Settings};
 use crate::client::KEYS_VARIABLE;
@@ -12,58 +16,69 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// The service of the package.
+/// The unit file of the node's service, as the package installs it.
 pub const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
-/// The nodes of a machine that `keelfs setup` has made a client, as for `--node`.
+/// The file that lists the nodes, in the syntax of `--node`, on a machine that `keelfs setup` has made a client.
 pub const NODES: &str = "/etc/keelfs/nodes";
 
+/// Where this machine's node has its data and its settings. The node need not exist.
 pub struct Local {
+    /// The data directory. A flag may have named another one than the settings do.
     pub data: PathBuf,
     /// The file that describes this node, and its settings.
     pub settings: Option<(PathBuf, Settings)>,
 }
 
 impl Local {
-    /// The cluster of the settings, with this machine's node first. `None`: there is none that this user can see.
+    /// The id and the nodes of the machine's cluster, with the machine's own node first. A client does not know the id,
+    /// and gets nil. `None`: there is no cluster that this user can see.
     pub fn cluster(&self) -> ExitResult<Option<(Uuid, NodeList)>> {
         if self.settings.is_none() {
             return Ok(None);
         }
         if DataDirectory::exists(&self.data) {
             let own = DataDirectory::read_identity(&self.data)?;
-            return Ok(Some((own.cluster, if own.removed { other_members(&own) } else { members(&own) })));
+            let nodes = if own.removed { other_members(&own) } else { members(&own) };
+            return Ok(Some((own.cluster, nodes)));
         }
-        let Ok(nodes) = std::fs::read_to_string(NODES) else { return Ok(None) };
-        Ok(Some((Uuid::nil(), nodes.trim().parse::<NodeList>().context(|| format!("cannot use {NODES}"))?)))
+        let Ok(text) = std::fs::read_to_string(NODES) else { return Ok(None) };
+        let nodes = text.trim().parse::<NodeList>().context(|| format!("cannot use {NODES}"))?;
+        Ok(Some((Uuid::nil(), nodes)))
     }
 
-    /// The directory of the keys: that of a flag, or else the node's own. `None`: KEELFS_TLS decides.
+    /// The certificate directory: the one that a flag has `named`, or else the node's own. `None`: KEELFS_TLS decides.
     pub fn keys(&self, named: Option<&Path>) -> Option<PathBuf> {
         let has_variable = std::env::var_os(KEYS_VARIABLE).is_some_and(|text| !text.is_empty());
-        // The package names a directory for them, also on machines that have none.
-        let own = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
-        let own = own.filter(|keys| !has_variable && File::open(keys.join("key.pem")).is_ok());
+        // The settings of the package name a directory also on machines that have no certificate.
+        let configured = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
+        let own = configured.filter(|keys| !has_variable && File::open(keys.join("key.pem")).is_ok());
         named.or(own).map(Path::to_owned)
     }
 
-    /// The keys of this machine, if one of these nodes belongs to its cluster. Another cluster may have no keys.
+    /// The certificate directory of this machine, if one of these nodes belongs to the machine's cluster. Another
+    /// cluster may use no certificates.
     pub fn keys_for(&self, nodes: &NodeList) -> Option<PathBuf> {
         let keys = self.keys(None)?;
         let (_, members) = self.cluster().ok()??;
         if nodes.0.iter().any(|node| members.0.contains(node)) {
             return Some(keys);
         }
-        let (named, members) = (nodes.resolve_blocking().ok()?, members.resolve_blocking().ok()?);
-        named.iter().any(|node| members.iter().any(|member| is_same_node(*node, *member))).then_some(keys)
+
+        // Different names may resolve to the same node.
+        let named = nodes.resolve_blocking().ok()?;
+        let members = members.resolve_blocking().ok()?;
+        let is_member = |node: &SocketAddr| members.iter().any(|member| is_same_node(*node, *member));
+        named.iter().any(is_member).then_some(keys)
     }
 
-    /// Whether this machine has a node or keys that this user cannot read.
+    /// Whether this machine has a node or a certificate that this user cannot read.
     pub fn needs_root(&self) -> bool {
         let Some((_, settings)) = &self.settings else { return false };
         let is_closed = |path: &PathBuf| File::open(path).is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
         is_closed(&self.data) || settings.tls.as_ref().is_some_and(is_closed)
     }
 
+    /// Opens the data directory. If there seems to be none, the error names the likely cause.
     pub fn open_node(&self) -> ExitResult<DataDirectory> {
         if !DataDirectory::exists(&self.data) {
             self.check_access()?;
@@ -92,7 +107,7 @@ impl Local {
         is_same(&settings.data, &self.data).then_some((file, settings))
     }
 
-    /// Where the others reach the node, unless a flag says so: where it listens, or at the name of this machine.
+    /// The default address at which other machines reach the node: where it listens, or else this machine's host name.
     pub fn address(&self) -> ExitResult<NodeAddress> {
         match self.settings.as_ref().and_then(|(_, settings)| settings.listen) {
             Some(listen) if !listen.ip().is_unspecified() => Ok(listen.into()),
@@ -105,6 +120,7 @@ impl Local {
         self.settings.as_ref().is_none_or(|(file, settings)| file != SETTINGS && settings.tls.is_none())
     }
 
+    /// The command that starts this node, for a message.
     pub fn start_command(&self) -> String {
         let data = shell_word(&self.data);
         match &self.settings {
@@ -120,27 +136,31 @@ impl Local {
     }
 }
 
+/// The addresses of the members that a data directory lists, without that of its own node.
 pub fn other_members(own: &DataDirectory) -> NodeList {
     let others = own.members.iter().filter(|(member, _)| **member != own.node);
     NodeList(others.map(|(_, address)| address.clone()).collect())
 }
 
-/// The node itself comes first.
+/// The addresses of the members that a data directory lists, with its own node first.
 pub fn members(own: &DataDirectory) -> NodeList {
     NodeList(own.address().cloned().into_iter().chain(other_members(own).0).collect())
 }
 
-/// A machine has several addresses, and often resolves its own name to one of loopback.
+/// Whether two addresses lead to the same node. All addresses of this machine count as one, because a machine has
+/// several, and often resolves its own name to one of loopback.
 fn is_same_node(one: SocketAddr, other: SocketAddr) -> bool {
     let is_here = |address: SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
     one == other || (one.port() == other.port() && is_here(one) && is_here(other))
 }
 
+/// Whether two paths are equal once they are made absolute and, if they exist, freed of symbolic links.
 pub fn is_same(one: &Path, other: &Path) -> bool {
     let whole = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     whole(one) == whole(other)
 }
 
+/// This machine's host name, with the port of `listen`. Fails if other machines evidently cannot use the name.
 fn own_name(listen: Option<SocketAddr>) -> ExitResult<NodeAddress> {
     let name =
         std::fs::read_to_string("/proc/sys/kernel/hostname").context(|| "cannot read this machine's name".into())?;

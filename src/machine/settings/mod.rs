@@ -1,6 +1,8 @@
 //! The settings of this machine's node, and where the package keeps its files.
 //!
-//! Each setting is also a flag of `keelfs serve`. So the command line parses the file, and passes on [`Settings`].
+//! Each setting is also a flag of `keelfs serve`. So the command line parses the file, and passes on [`Settings`]. This
+//! module only reads and edits the text of the file. [`local`] finds the node and the cluster that the settings
+//! describe, and [`remedy`] tells the owner of a broken node how to replace it.
 
 pub mod local;
 pub mod remedy;
@@ -16,8 +18,9 @@ use toml::de::DeTable;
 pub const DATA_DIRECTORY: &str = "/var/lib/keelfs";
 /// The settings that the service of the package uses.
 pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
-/// Where the first machine keeps the authority.
+/// Where the first machine keeps the CA.
 pub const AUTHORITY: &str = "/etc/keelfs/authority";
+/// The default mount point.
 pub const MOUNT_POINT: &str = "/srv/shared";
 /// At most this much of the file is read, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -38,7 +41,7 @@ pub fn read(file: &Path) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// The text of valid settings with this value for a key. Comments and the other lines stay.
+/// Sets a key in the text of valid settings, and returns the new text. Comments and the other lines stay.
 pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
     let table = DeTable::parse(text).ok();
     match table.and_then(|table| table.get_ref().get(key).map(Spanned::span)) {
@@ -47,8 +50,8 @@ pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
     }
 }
 
-/// A path in the settings of the package. Loading all settings would look up their host names, and a generator runs
-/// before the network is up.
+/// Reads one path, such as `data`, from the settings of the package. Loading all settings would look up their host
+/// names, but the systemd generator runs before the network is up.
 pub fn path_of_package(key: &str) -> Option<PathBuf> {
     let settings: toml::Table = read(Path::new(SETTINGS)).ok()?.parse().ok()?;
     settings.get(key)?.as_str().map(PathBuf::from)

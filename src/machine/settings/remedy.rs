@@ -1,5 +1,8 @@
-//! The command that replaces a node which can never start again. It depends on the machine, so the errors of lower
-//! layers give only the cause.
+//! Tells the owner of a node that can never start again, because it is damaged or was removed, how to replace it.
+//!
+//! The command depends on the machine. With the package, it is `keelfs setup --rejoin`. Otherwise it is `keelfs join`
+//! or `keelfs member replace`, with the right flags. So the errors of lower layers give only the cause, and this module
+//! appends the command.
 
 use super::SETTINGS;
 use super::local::other_members;
@@ -8,19 +11,20 @@ use crate::machine::error::{Exit, ExitError};
 use crate::node::DataDirectory;
 use std::path::Path;
 
-/// For a machine that no longer knows its cluster.
+/// The remedy for a machine that no longer knows its cluster.
 pub const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
                                    with the CA";
 
 const NEEDS_MAJORITY: &str = "If no majority is left without this node, see docs/recovery.md. ";
 
-/// Add the command to an error of `keelfs serve`, if the error needs it.
+/// Add the remedy to an error of `keelfs serve`, if the node can never start again. The paths are the node's settings
+/// file, data directory and certificate directory.
 pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Option<&Path>) -> ExitError {
     let is_of_package = config == Some(Path::new(SETTINGS)) && keys.is_some();
     with_remedy(error, data, if is_of_package { of_package(data) } else { by_hand(data, keys) })
 }
 
-/// The same for the node that the settings of the package describe.
+/// Like [`explain`], for the node that the settings of the package describe.
 pub fn explain_for_package(error: ExitError, data: &Path) -> ExitError {
     with_remedy(error, data, of_package(data))
 }
@@ -29,11 +33,13 @@ fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
     if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
         return error;
     }
+    // If the node was removed or superseded, its cluster is known to go on without it.
     let has_cluster = DataDirectory::read_identity(data).is_ok_and(|own| own.removed || own.is_superseded());
     let condition = if has_cluster { "" } else { NEEDS_MAJORITY };
     ExitError::new(error.exit, format!("{}. {condition}For a new node on this machine, {remedy}", error.message))
 }
 
+/// The remedy on a machine with the package. Without an invitation, the node must know another member.
 pub fn of_package(data: &Path) -> String {
     match DataDirectory::read_identity(data) {
         Ok(own) if own.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
@@ -41,6 +47,7 @@ pub fn of_package(data: &Path) -> String {
     }
 }
 
+/// The remedy for a node that was set up without the package.
 fn by_hand(data: &Path, keys: Option<&Path>) -> String {
     let Ok(own) = DataDirectory::read_identity(data) else { return "see `keelfs member replace --help`".into() };
     let mut command = match own.address() {
@@ -52,8 +59,11 @@ fn by_hand(data: &Path, keys: Option<&Path>) -> String {
     if let Some(keys) = keys {
         command += &format!(" --tls {}", word(keys));
     }
-    match other_members(&own) {
-        others if others.0.is_empty() => format!("run `{command}` with --node and the address of another node"),
-        others => format!("run `{command} --node {others}`"),
+
+    let others = other_members(&own);
+    if others.0.is_empty() {
+        format!("run `{command}` with --node and the address of another node")
+    } else {
+        format!("run `{command} --node {others}`")
     }
 }

@@ -1,4 +1,13 @@
 //! The files of a client: its list of nodes, and its line in `/etc/fstab`.
+//!
+//! A client has no node that would mount for it. So `keelfs setup` adds a line such as this one:
+//!
+//! ```text
+//! keel1:7700,keel2:7700:/ /srv/shared fuse.keelfs _netdev,nofail,tls=/etc/keelfs/keys 0 0
+//! ```
+//!
+//! A later setup updates the nodes or adds options. The administrator may have edited the line meanwhile, so an edit
+//! changes only that part, and keeps all other bytes.
 
 use super::machine::Machine;
 use crate::durable;
@@ -15,9 +24,11 @@ use std::path::Path;
 use std::time::Duration;
 
 const ANSWER_TIME: Duration = Duration::from_secs(10);
+// The fields of a line of fstab, counted from 0.
+const SOURCE_FIELD: usize = 0;
 const OPTIONS_FIELD: usize = 3;
 
-/// Remember today's members, if a node responds. Over the years, all the first ones may be replaced.
+/// Remember the current members, if a node responds. Over the years, all the first ones may be replaced.
 pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     let remote = machine.remote(ANSWER_TIME)?;
     let Ok(roster) = remote.roster().await else { return Ok(()) };
@@ -28,7 +39,7 @@ pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     remember_nodes(&NodeList(nodes))
 }
 
-/// The lines of fstab that name a former or a present node get the new list too.
+/// Write the list of nodes. The lines of fstab that name a former or a present node get the new list too.
 pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
     if let Some(former) = fstab::nodes_of_client() {
         let known = NodeList([&former.0[..], &nodes.0[..]].concat());
@@ -44,7 +55,8 @@ pub fn add_container_options(is_wanted: &dyn Fn(&str) -> bool) -> ExitResult<boo
     edit_fstab(&nodes, |text| with_container_options(text, is_wanted))
 }
 
-/// Edit the lines that name one of these nodes, and keep all other bytes. Returns whether that has changed the file.
+/// Edit the lines that name one of these nodes. `edit` returns the new text of a line, or `None` to keep it. Returns
+/// whether that has changed the file.
 fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitResult<bool> {
     let what = || format!("cannot change {FSTAB}");
     if !Path::new(FSTAB).exists() {
@@ -52,11 +64,11 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
     }
     let file = fs::canonicalize(FSTAB).context(what)?;
     let old = fs::read(&file).context(what)?;
+
+    let is_selected = |text: &&str| FstabLine::parse(text).is_some_and(|line| line.names_any(nodes));
     let mut new = Vec::new();
     for bytes in old.split_inclusive(|byte| *byte == b'\n') {
-        let text =
-            str::from_utf8(bytes).ok().filter(|text| FstabLine::parse(text).is_some_and(|line| line.names_any(nodes)));
-        let edited = text.and_then(&edit);
+        let edited = str::from_utf8(bytes).ok().filter(is_selected).and_then(&edit);
         new.extend_from_slice(edited.as_ref().map_or(bytes, String::as_bytes));
     }
     if new == old {
@@ -66,25 +78,29 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
     Ok(true)
 }
 
-/// `None`: the line names exactly these nodes, in whatever order and spelling.
+/// The line with these nodes in its source. `None`: it names exactly these nodes, in whatever order and spelling.
 fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
     let named = FstabLine::parse(text)?.export().ok()?.nodes.0;
     if named.len() == nodes.0.len() && nodes.0.iter().all(|node| named.contains(node)) {
         return None;
     }
+
+    // The source is `[keelfs#]LIST[:/DIR]`. Replace only the list.
     let source = text.split_whitespace().next()?.trim_start_matches(TYPE_PREFIX);
     let list = source.split_once(":/").map_or(source, |(list, _)| list);
-    let start = end_of_field(text, 0)? - source.len();
+    let start = end_of_field(text, SOURCE_FIELD)? - source.len();
     Some(format!("{}{nodes}{}", &text[..start], &text[start + list.len()..]))
 }
 
-/// `None`: the line lacks none.
+/// The line with the wanted options for containers added. `None`: it lacks none.
 fn with_container_options(text: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<String> {
     let mut missing = containers::missing_options(&FstabLine::parse(text)?.options);
     missing.retain(|option| is_wanted(option));
     if missing.is_empty() {
         return None;
     }
+
+    // A line may end before the field of the options.
     let (end, separator) = match end_of_field(text, OPTIONS_FIELD) {
         Some(end) => (end, ','),
         None => (text.trim_end().len(), ' '),
@@ -98,23 +114,24 @@ fn end_of_field(text: &str, number: usize) -> Option<usize> {
     Some(field.as_ptr().addr() - text.as_ptr().addr() + field.len())
 }
 
-/// A line for this mount point that is there stays as it is.
+/// Add the line for the client's mount. If the mount point has a line for this cluster, that line stays as it is.
 pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
     let what = || format!("cannot add the mount to {FSTAB}");
     let nodes = fs::read_to_string(NODES).context(|| format!("cannot read {NODES}"))?;
     let nodes = nodes.parse::<NodeList>().context(|| format!("cannot use {NODES}"))?;
     let mut fstab = File::options().read(true).append(true).create(true).open(FSTAB).context(what)?;
-    let mut text = Vec::new();
-    fstab.read_to_end(&mut text).context(what)?;
-    if let Some(line) =
-        String::from_utf8_lossy(&text).lines().filter_map(FstabLine::parse).find(|line| line.target == mount)
-    {
+    let mut bytes = Vec::new();
+    fstab.read_to_end(&mut bytes).context(what)?;
+
+    let text = String::from_utf8_lossy(&bytes);
+    if let Some(line) = text.lines().filter_map(FstabLine::parse).find(|line| line.target == mount) {
         if line.names_any(&nodes) {
             return Ok(());
         }
         return Err(format!("it mounts {} at {}; remove that line", line.source.display(), mount.display()))
             .context(what);
     }
+
     let mut options = vec![format!("_netdev,nofail,{TLS_OPTION}{}", machine.keys.display())];
     options.extend_from_slice(&machine.options);
     let line =
@@ -123,9 +140,12 @@ pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
     fstab.sync_all().context(what)
 }
 
-/// A field of fstab(5).
+/// Escapes a field of fstab(5): spaces, control characters and backslashes become octal codes.
 fn escaped(text: &str) -> String {
-    text.chars().map(|c| if c <= ' ' || c == '\\' { format!("\\{:03o}", u32::from(c)) } else { c.into() }).collect()
+    let escape = |character: char| {
+        if character <= ' ' || character == '\\' { format!("\\{:03o}", u32::from(character)) } else { character.into() }
+    };
+    text.chars().map(escape).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
-//! Which keys this machine uses: those that it has, or those of an invitation.
+//! Chooses the certificate of this machine: the one that it has, or that of an invitation.
+//!
+//! A new machine takes the certificate of its invitation. If setup is repeated with another invitation, the machine
+//! keeps its certificate, unless `--new-keys` asks for a replacement. Either way, an invitation must not silently
+//! change the role or the scope of a certificate that is in use.
 
 use super::machine::Machine;
 use crate::machine::console::warn;
@@ -8,21 +12,25 @@ use crate::machine::keys::invitation::Invitation;
 use crate::machine::process::children::reload_all;
 use crate::net::Keys;
 
-/// New keys stay in memory until all checks have passed: the user may interrupt the wait for the cluster.
+/// The chosen certificate. A new one stays in memory until all checks have passed, because the user may interrupt the
+/// wait for the cluster.
 pub struct ChosenKeys<'a> {
     pub keys: Keys,
-    /// Where the keys come from, unless the machine has them already.
+    /// Where the certificate comes from. `None`: the machine has it already.
     invitation: Option<&'a Invitation>,
 }
 
 impl<'a> ChosenKeys<'a> {
-    /// `replace`: prefer the keys of the invitation to those of the machine.
+    /// Chooses without installing. `replace`: prefer the certificate of the invitation to that of the machine.
     pub fn choose(machine: &Machine, invitation: Option<&'a Invitation>, replace: bool) -> ExitResult<ChosenKeys<'a>> {
         let Some(source) = invitation else { return Ok(ChosenKeys { keys: Keys::load(&machine.keys)?, invitation }) };
-        let invited = Keys::load(draft(machine, source)?.path())?;
+        // A certificate is loaded from files. These are deleted again at once.
+        let invited = Keys::load(stage(machine, source)?.path())?;
         if !machine.has_keys()? {
             return Ok(ChosenKeys { keys: invited, invitation });
         }
+
+        // The machine has a certificate, with which that of the invitation must agree.
         let directory = machine.keys.display();
         let mismatch = |what: &str| {
             ExitError::failed(format!(
@@ -32,7 +40,7 @@ impl<'a> ChosenKeys<'a> {
         };
         let own = match Keys::load(&machine.keys) {
             Ok(own) => own,
-            // Keys that have expired do not load, and can be replaced.
+            // An expired certificate does not load, and can be replaced.
             Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation }),
             Err(why) => return Err(why.into()),
         };
@@ -47,6 +55,7 @@ impl<'a> ChosenKeys<'a> {
         if replace {
             return Ok(ChosenKeys { keys: invited, invitation });
         }
+
         if invited.ledger().is_revoked(&own.serial()) {
             return Err(ExitError::failed(format!(
                 "the certificate in {directory} is revoked: repeat this with --new-keys"
@@ -62,18 +71,20 @@ impl<'a> ChosenKeys<'a> {
         self.invitation.is_some()
     }
 
+    /// Writes a new certificate to the machine's directory. If it replaces one, the node and the mounts reload it.
     pub fn install(&self, machine: &Machine) -> ExitResult {
         let Some(invitation) = self.invitation else { return Ok(()) };
         if !machine.has_keys()? {
-            return draft(machine, invitation)?.install();
+            return stage(machine, invitation)?.install();
         }
-        draft(machine, invitation)?.exchange()?;
+        stage(machine, invitation)?.exchange()?;
         reload_all()
     }
 }
 
-fn draft(machine: &Machine, invitation: &Invitation) -> ExitResult<Draft> {
-    let draft = Draft::of(&machine.keys)?;
-    invitation.write_keys(draft.path())?;
-    Ok(draft)
+/// Writes the certificate of an invitation beside the machine's certificate directory.
+fn stage(machine: &Machine, invitation: &Invitation) -> ExitResult<Draft> {
+    let staged = Draft::of(&machine.keys)?;
+    invitation.write_keys(staged.path())?;
+    Ok(staged)
 }

@@ -1,4 +1,8 @@
-//! Gives this machine its keys, and its place in a new cluster or in an existing one.
+//! Gives this machine its certificate, and makes it a node or a client of a cluster. There are three ways:
+//!
+//! * [`create_cluster`]: the first machine creates the CA and a cluster of one node.
+//! * [`accept`]: each further machine brings an invitation.
+//! * [`rejoin`]: a machine whose node is damaged or was removed gets a new node.
 //!
 //! Each function checks all that it can before its first change, so that the next try can have other flags.
 
@@ -29,7 +33,7 @@ use uuid::Uuid;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Create a cluster, unless this machine has one.
-pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> ExitResult {
+pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> ExitResult {
     if machine.node()?.is_some() {
         return machine.save();
     }
@@ -37,32 +41,37 @@ pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> ExitResul
         client::refresh_nodes(machine).await?;
         return machine.save();
     }
+
+    // A machine that has had a node may have lost its disk. A new cluster would then show an empty directory beside the
+    // real one. The signs are a certificate from another machine's CA, and the file that this function writes last.
     let authority = Authority(Path::new(AUTHORITY));
-    let has_authority = !entries(authority.0)?.is_empty();
-    let founded = authority.0.join("founded");
-    // After a lost disk, a new cluster would show an empty directory beside the real one.
-    if (machine.has_keys()? && !has_authority) || founded.exists() {
+    let has_authority = !entries(authority.directory())?.is_empty();
+    let founded = authority.directory().join("founded");
+    let has_foreign_certificate = machine.has_keys()? && !has_authority;
+    if has_foreign_certificate || founded.exists() {
         return Err(ExitError::failed(format!(
             "this machine has a certificate, but no node in {}. If that disk is not mounted, mount it. To join the \
              cluster as a new node, {WITH_INVITATION}. For a new cluster with this certificate, run `keelfs init`",
             machine.data.display()
         )));
     }
+
     DataDirectory::undo_interrupted_init(&machine.data)?;
     let address = machine.address(address)?;
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
     // Only a check: the port must be free again when the node starts.
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
+
     if !has_authority {
-        let draft = Draft::of(authority.0)?;
-        create_authority(draft.path())?;
-        draft.install()?;
+        let staged = Draft::of(authority.directory())?;
+        create_authority(staged.path())?;
+        staged.install()?;
     }
     if !machine.has_keys()? {
-        let draft = Draft::of(&machine.keys)?;
-        authority.issue("key-1", Role::Node, None, draft.path())?;
-        draft.install()?;
+        let staged = Draft::of(&machine.keys)?;
+        authority.issue("key-1", Role::Node, None, staged.path())?;
+        staged.install()?;
     }
     machine.save()?;
     let members = [(1, address)].into();
@@ -89,18 +98,23 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
     }
     let credentials = ChosenKeys::choose(machine, Some(invitation), choices.new_keys)?;
     let nodes = NodeList(invitation.nodes.clone());
+
+    // A machine that is a node already can only get a new certificate and new settings.
     if let Some(own) = &node {
         check_keys(Some(&credentials.keys))?;
         if invitation.witness && !witness::is_marked(&own.path) {
-            check_witness(&connect(&nodes, invitation.cluster, &credentials.keys).await?, own).await?;
+            let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
+            check_witness(&remote, own).await?;
         }
         if credentials.are_new() && machine.has_keys()? {
-            // The node must not give up its keys for some that the cluster refuses.
+            // The node must not give up its certificate for one that the cluster refuses.
             connect(&nodes, invitation.cluster, &credentials.keys).await?;
         }
         credentials.install(machine)?;
         return machine.save();
     }
+
+    // Otherwise the role in the certificate decides whether the machine becomes a client or a node.
     let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
     if credentials.keys.role() == Role::Client {
         if choices.data.is_some() || choices.replace.is_some() {
@@ -112,10 +126,10 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
         machine.save()?;
         return client::remember_nodes(&nodes);
     }
+
     DataDirectory::undo_interrupted_init(&machine.data)?;
-    let seat =
-        Seat::find(&remote, machine.address(choices.address.clone())?, choices.replace.as_deref(), invitation.witness)
-            .await?;
+    let address = machine.address(choices.address.clone())?;
+    let seat = Seat::find(&remote, address, choices.replace.as_deref(), invitation.witness).await?;
     credentials.install(machine)?;
     machine.save()?;
     seat.take(&remote, machine).await
@@ -126,6 +140,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     if Machine::is_client() {
         return Err(ExitError::usage("--rejoin is for nodes, and this machine is a client"));
     }
+
     let old = DataDirectory::read_identity(&machine.data).ok();
     let has_data = DataDirectory::exists(&machine.data) || machine.data.join("incarnation").exists();
     // The lock keeps the old node from starting.
@@ -140,6 +155,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
         }
         lock => lock?,
     };
+
     let nodes = match (invitation, &old) {
         (Some(invitation), _) => NodeList(invitation.nodes.clone()),
         (None, Some(old)) if old.members.len() > 1 => other_members(old),
@@ -152,10 +168,13 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     if let Some(old) = &old {
         check_lineage(old, cluster)?;
     }
-    let address = machine.address(choices.address.clone().or_else(|| old.as_ref()?.address().cloned()))?;
+
+    let old_address = || old.as_ref()?.address().cloned();
+    let address = machine.address(choices.address.clone().or_else(old_address))?;
     let is_witness = invitation.map_or(witness::is_marked(&machine.data), |invitation| invitation.witness);
     let seat = Seat::find(&remote, address, choices.replace.as_deref(), is_witness).await?;
 
+    // All checks have passed.
     if has_data {
         let kept = DataDirectory::set_aside(&machine.data)?;
         warn(&format!(
@@ -163,7 +182,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
             kept.display()
         ));
     }
-    // A mount serves only the cluster with which it has started.
+    // A mount serves only the cluster with which it has started, so it must go if that cluster was recovered since.
     if old.is_some_and(|old| old.cluster != cluster)
         && let Some(mount) = &machine.mount
         && points::found(mount) == Found::Ours
@@ -175,7 +194,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     seat.take(&remote, machine).await
 }
 
-/// An invitation does not change the kind of a node that exists.
+/// Fails unless the node is a witness, because an invitation cannot change the kind of a node that exists.
 async fn check_witness(remote: &Remote, own: &DataDirectory) -> ExitResult {
     if remote.witnesses(&remote.roster().await?).await?.contains(&own.node) {
         return Ok(());
@@ -201,8 +220,9 @@ fn check_lineage(own: &DataDirectory, cluster: Uuid) -> ExitResult {
     )))
 }
 
+/// Connects to the cluster, and checks that a node responds.
 async fn connect(nodes: &NodeList, cluster: Uuid, keys: &Keys) -> ExitResult<Remote> {
-    // One lost member must not keep new machines out.
+    // A name that does not resolve is only a warning: one lost member must not keep new machines out.
     for node in &nodes.0 {
         if let Err(why) = node.looked_up().await {
             warn(&why.to_string());

@@ -1,4 +1,8 @@
 //! The settings of this machine, with what the flags of `setup` add to them.
+//!
+//! Setup can be repeated, and the administrator may edit the settings file in between. So a flag never overwrites a
+//! choice: `--mount /data` is written to the file at the first setup, but is an error if the machine is set up already
+//! with another mount point. The changes stay in memory until [`Machine::save`].
 
 use crate::durable;
 use crate::machine::error::{Context, ExitError, ExitResult};
@@ -47,20 +51,24 @@ pub fn lock_settings(template: &str) -> ExitResult<File> {
     Ok(lock)
 }
 
+/// The settings that this machine has once setup has saved them.
 pub struct Machine {
+    /// The data directory of the node.
     pub data: PathBuf,
+    /// The certificate directory.
     pub keys: PathBuf,
+    /// The mount point, and the mount options.
     pub mount: Option<PathBuf>,
     pub options: Vec<String>,
     /// Whether the flag or the invitation asks to prepare for containers.
     pub containers: bool,
-    /// The settings that the flags change.
+    /// The keys of the settings file that the flags change, with their new values.
     changes: Vec<(&'static str, Value)>,
     listen: Option<SocketAddr>,
 }
 
 impl Machine {
-    /// `old` must have been read under [`lock_settings`].
+    /// Applies the flags to the `old` settings, which must have been read under [`lock_settings`].
     pub fn new(old: Settings, choices: &Choices, invitation: Option<&Invitation>) -> ExitResult<Machine> {
         let no_keys =
             || ExitError::failed(format!("{SETTINGS} names no certificate: add tls = \"/etc/keelfs/keys\" to it"));
@@ -82,8 +90,8 @@ impl Machine {
         Ok(machine)
     }
 
-    /// A flag replaces only a default, and only before the first start. `--containers` and each of its options can also
-    /// come later.
+    /// A flag replaces only a default, and only if the machine `is_new`: neither a node nor a client yet. But
+    /// `--containers`, and each of the mount options that it stands for, can also come later.
     fn take_flags(&mut self, choices: &Choices, is_new: bool) -> ExitResult {
         if let Some(data) = absolute("--data", &choices.data)?
             && data != self.data
@@ -99,8 +107,10 @@ impl Machine {
             self.change("mount", mount.to_string_lossy().as_ref().into(), is_new && is_default)?;
             self.mount = Some(mount);
         }
+
         let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
-        if !choices.options.iter().all(|option| self.options.contains(option) || addable.contains(&option.as_str())) {
+        let is_compatible = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
+        if !choices.options.iter().all(is_compatible) {
             self.change("options", choices.options.clone().into(), is_new && self.options.is_empty())?;
             self.options = choices.options.clone();
         }
@@ -108,6 +118,7 @@ impl Machine {
         Ok(())
     }
 
+    /// Notes a new value for a key of the settings file, or fails if the flag may not replace the old value.
     fn change(&mut self, key: &'static str, value: Value, is_allowed: bool) -> ExitResult {
         if !is_allowed {
             return Err(ExitError::failed(format!(
@@ -118,6 +129,7 @@ impl Machine {
         Ok(())
     }
 
+    /// Whether the administrator wants this option for containers: through `--containers`, or by its name.
     pub fn is_asked_for(&self, container_option: &str, choices: &Choices) -> bool {
         self.containers || choices.options.iter().any(|option| option == container_option)
     }
@@ -131,12 +143,13 @@ impl Machine {
         }
     }
 
-    /// The administrator of a client may have moved its mount in `/etc/fstab`. The mount of the settings would then be
-    /// a second mount of the same tree.
+    /// On a client, takes the mount point from `/etc/fstab`, where the administrator may have moved it. The mount point
+    /// of the settings would then become a second mount of the same tree.
     fn follow_fstab(&mut self) {
         let Some(mount) = &self.mount else { return };
         let mount = points::absolute(mount).unwrap_or_else(|_| mount.clone());
         let lines = fstab::lines_of_client();
+        // Prefer the line for the configured mount point, and then one that is mounted at boot.
         if let Some(line) = lines.iter().min_by_key(|line| (line.target != mount, line.has("noauto"))) {
             self.mount = Some(line.target.clone());
         }
@@ -146,10 +159,12 @@ impl Machine {
         self.changes.iter().any(|(key, _)| *key == "options")
     }
 
+    /// Fails if the options are invalid, or nothing can be mounted at the mount point.
     fn check_mount(&self) -> ExitResult {
         mount_options(&self.options)?;
         let Some(mount) = &self.mount else { return Ok(()) };
-        let why = match points::found(&points::absolute(mount).unwrap_or_else(|_| mount.clone())) {
+        let resolved = points::absolute(mount).unwrap_or_else(|_| mount.clone());
+        let why = match points::found(&resolved) {
             Found::Foreign => "another file system is mounted there",
             Found::Nothing if mount.is_file() => "it is a file",
             Found::Nothing if fs::read_dir(mount).is_ok_and(|mut files| files.next().is_some()) => {
@@ -164,7 +179,8 @@ impl Machine {
         )))
     }
 
-    /// Only after all checks, so that the next try can have other flags.
+    /// Creates the mount point, and writes the changed settings. Call this only after all checks, so that the next try
+    /// can have other flags.
     pub fn save(&self) -> ExitResult {
         if let Some(mount) = &self.mount
             && points::found(mount) == Found::Nothing
@@ -174,6 +190,7 @@ impl Machine {
         if self.containers {
             containers::choose()?;
         }
+
         let what = || format!("cannot write {SETTINGS}");
         let old = fs::read_to_string(SETTINGS).context(what)?;
         let mut new = old.clone();
@@ -187,7 +204,7 @@ impl Machine {
         durable::replace(Path::new(SETTINGS), new.as_bytes(), mode).context(what)
     }
 
-    /// The cluster of this machine, with the machine's keys.
+    /// The cluster of this machine, with the machine's certificate.
     pub fn remote(&self, timeout: Duration) -> ExitResult<Remote> {
         Remote::of_machine(&self.local(), Some(&self.keys), timeout)
     }
@@ -216,7 +233,7 @@ impl Machine {
         Ok(!entries(&self.keys)?.is_empty())
     }
 
-    /// Fails if this machine has a node that can never start again.
+    /// The data directory of this machine's node, if it has one. Fails if that node can never start again.
     pub fn node(&self) -> ExitResult<Option<DataDirectory>> {
         if !DataDirectory::exists(&self.data) {
             return Ok(None);
@@ -227,7 +244,7 @@ impl Machine {
         Ok(Some(own))
     }
 
-    /// `None`: the keys are not those of an invitation.
+    /// The name of this machine's certificate. `None`: the certificate is not from an invitation.
     pub fn name_of_keys(&self) -> Option<String> {
         fs::read_to_string(self.keys.join(NAME)).ok()
     }

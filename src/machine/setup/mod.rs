@@ -1,9 +1,12 @@
-//! From the package to a mounted directory, with one command on each machine.
+//! `keelfs setup`: from the installed package to a mounted directory, with one command on each machine.
 //!
-//! Setup only composes keys, `init` or `join`, the service and the mount. Each step is skipped if its result exists, so
-//! a second run completes an interrupted one.
+//! For example, `keelfs setup --invitation -` on a second machine installs the certificate and joins the cluster
+//! (`enroll`), enables the service (`start`), and waits until the node votes and the mount works.
 //!
-//! Decision: an invitation carries the keys themselves. So no node needs a port that answers without keys.
+//! Setup only composes what other commands do: `keys`, `init` or `join`, the service and the mount. Each step is
+//! skipped if its result exists, so a second run completes an interrupted one.
+//!
+//! Decision: an invitation carries the certificate itself. So no node needs a port that answers without a certificate.
 
 mod client;
 mod credentials;
@@ -34,12 +37,13 @@ pub struct SetupOutcome {
     /// `None`: a client.
     pub node: Option<NodeId>,
     pub is_witness: bool,
-    /// `None`: no service starts the node.
+    /// How many nodes may fail. `None`: the node does not run, because no service starts it.
     pub tolerance: Option<FailureTolerance>,
     /// Whether the cluster has a schedule of snapshots.
     pub has_undo: bool,
 }
 
+/// Sets this machine up, and waits until its mount is usable.
 pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &Choices) -> ExitResult<SetupOutcome> {
     if choices.rejoin {
         Box::pin(enroll::rejoin(machine, invitation, choices)).await?;
@@ -47,9 +51,10 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
         check_address(machine, choices)?;
         match invitation {
             Some(invitation) => Box::pin(enroll::accept(machine, invitation, choices)).await?,
-            None => Box::pin(enroll::found(machine, choices.address.clone())).await?,
+            None => Box::pin(enroll::create_cluster(machine, choices.address.clone())).await?,
         }
     }
+
     let node = machine.node()?.map(|own| own.node);
     let has_new_options = match node {
         Some(_) => machine.has_new_options(),
@@ -58,7 +63,29 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     if has_new_options && machine.mount.as_deref().is_some_and(is_usable) {
         warn("the running mount keeps its options. To get the new ones, run `keelfs remount`");
     }
-    let deadline = Instant::now() + choices.timeout;
+
+    let tolerance = bring_up_with_progress(machine, node, choices.timeout).await?;
+    let is_running = tolerance.is_some();
+    if is_running
+        && let Some(invitation) = invitation
+        && let Some(difference) = Box::pin(compare_options(machine, invitation)).await
+    {
+        warn(&difference);
+    }
+
+    let is_running_node = node.is_some() && is_running;
+    let has_undo = if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
+    let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
+    Ok(SetupOutcome { node, is_witness, tolerance, has_undo })
+}
+
+/// Runs [`bring_up`], and shows meanwhile how much a new node has copied. After a timeout, the error says that too.
+async fn bring_up_with_progress(
+    machine: &Machine,
+    node: Option<NodeId>,
+    timeout: Duration,
+) -> ExitResult<Option<FailureTolerance>> {
+    let deadline = Instant::now() + timeout;
     let started = tokio::select! {
         started = Box::pin(bring_up(machine, node, deadline)) => started,
         never = Box::pin(progress::show(machine, node)) => match never {},
@@ -71,19 +98,10 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
             return Err(ExitError::new(Exit::Unavailable, why));
         }
     }
-    let tolerance = started?;
-    if let Some(invitation) = invitation.filter(|_| tolerance.is_some())
-        && let Some(difference) = Box::pin(compare_options(machine, invitation)).await
-    {
-        warn(&difference);
-    }
-    let is_running_node = node.is_some() && tolerance.is_some();
-    let has_undo = if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
-    let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
-    Ok(SetupOutcome { node, is_witness, tolerance, has_undo })
+    started
 }
 
-/// `None`: the mount of this machine lacks no option that other machines have.
+/// A warning about the mount options that other machines have, and this one lacks. `None`: it lacks none.
 async fn compare_options(machine: &Machine, invitation: &Invitation) -> Option<String> {
     let remote = machine.remote(HINT_TIMEOUT).ok()?;
     let activity = remote.client().activity(remote.deadline()).await.unwrap_or_default();
@@ -94,7 +112,7 @@ async fn compare_options(machine: &Machine, invitation: &Invitation) -> Option<S
 
     let mut own = machine.options.clone();
     own.extend(fstab::lines_of_client().into_iter().map(|line| line.options));
-    // A certificate can make the mount read-only.
+    // The kernel's table counts too, because a certificate can make the mount read-only.
     own.extend(mounted_at(machine.mount.as_ref()?).map(|mount| mount.options));
     let lacking = mount_options::lacking(&own.join(","), &others);
     if lacking.is_empty() {
@@ -110,6 +128,7 @@ async fn has_schedule(machine: &Machine) -> ExitResult<bool> {
     Ok(!schedules.is_empty())
 }
 
+/// Fails if `--address` differs from the address of an existing node.
 fn check_address(machine: &Machine, choices: &Choices) -> ExitResult {
     match (machine.node()?, &choices.address) {
         (Some(own), Some(address)) if own.address() != Some(address) => Err(ExitError::failed(format!(
@@ -120,7 +139,7 @@ fn check_address(machine: &Machine, choices: &Choices) -> ExitResult {
     }
 }
 
-/// `None`: this machine has no service that starts the node.
+/// Starts the node, or the mount of a client, and waits until it is usable. `None`: no service starts the node.
 async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<Option<FailureTolerance>> {
     if node.is_some() {
         let has_service = start::service(machine, deadline).await?;
@@ -134,14 +153,17 @@ async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) ->
     Ok(Some(await_usable(machine, node, deadline).await?))
 }
 
-/// A new node counts only when it votes.
+/// Waits until the cluster has a leader, and this machine's node is a full member: it votes, unless it is meant to be a
+/// learner. Then the mount must respond.
 async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<FailureTolerance> {
     let remote = machine.remote(deadline - Instant::now())?;
     let tolerance = loop {
         let roster = remote.roster().await?;
         let own = node.and_then(|node| roster.nodes.get(&node));
-        let is_ready = own
-            .is_none_or(|own| own.answers != Some(false) && (own.voter || own.member.becomes == TargetRole::Learner));
+        let is_ready = own.is_none_or(|own| {
+            let has_final_role = own.voter || own.member.becomes == TargetRole::Learner;
+            own.answers != Some(false) && has_final_role
+        });
         if is_ready
             && !roster.changing
             && let Some(tolerance) = roster.failure_tolerance()
@@ -155,6 +177,7 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         }
         tokio::time::sleep(start::POLL_INTERVAL).await;
     };
+
     if let Some(mount) = &machine.mount
         && !is_usable(mount)
     {

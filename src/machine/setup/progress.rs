@@ -9,11 +9,11 @@ use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// `ssh HOST keelfs setup` has no terminal, and gets a new line so often.
+/// Without a terminal, as with `ssh HOST keelfs setup`, a new line is printed at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped.
+/// Shows the progress until the future is dropped. A client, which has no node, shows nothing.
 pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
     let Some(node) = node else { return std::future::pending().await };
     let mut terminal = Progress::new();
@@ -32,7 +32,7 @@ pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
     }
 }
 
-/// `None`: the node copies nothing, or does not run yet.
+/// The progress as text. `None`: the node copies nothing, or does not run yet.
 pub async fn of_node(machine: &Machine, node: NodeId) -> Option<String> {
     let remote = machine.remote(ANSWER_TIME).ok()?;
     let reports = gather(remote.client(), remote.members().await.ok()?).await;

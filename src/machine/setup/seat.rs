@@ -1,4 +1,8 @@
-//! The place of a new node among the members.
+//! Decides how this machine's new node becomes a member.
+//!
+//! The members may already list a node at this machine's address. For example, the machine was reinstalled after a disk
+//! failure, and its former node is still a voter. The new node must then replace that node. So the decision is made
+//! first, with all checks and without any change. The caller carries it out when it has saved its settings.
 
 use super::machine::Machine;
 use crate::machine::console::warn;
@@ -10,21 +14,24 @@ use crate::net::{NodeAddress, NodeId};
 use crate::raft::{MemberChange, NodeKind, TargetRole};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
 
+/// How the new node becomes a member.
 pub enum Seat {
     /// `member add`, or an interrupted setup, has added the node already.
     Reserved(NodeId),
+    /// A member must be added.
     New {
         address: NodeAddress,
+        /// The member that the new node replaces once it has all data.
         replaces: Option<NodeId>,
-        /// A former node of this machine that has never become a voter.
+        /// A former node of this machine that has never become a voter. It is removed first.
         abandoned: Option<NodeId>,
-        /// As in [`NewRole`].
+        /// As in [`NewRole::kind`].
         kind: Option<NodeKind>,
     },
 }
 
 impl Seat {
-    /// Changes nothing. `replace`: the node that the user has named.
+    /// Makes the plan, and changes nothing. `replace`: the node that the user has named for replacement.
     pub async fn find(
         remote: &Remote,
         address: NodeAddress,
@@ -36,12 +43,17 @@ impl Seat {
         let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
         let mut abandoned = None;
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
-            match (entry.incarnation, entry.voter) {
-                (None, _) if witnesses.contains(&node) == is_witness => return Ok(Seat::Reserved(node)),
-                (_, true) => replaces = replaces.or(Some(node)),
-                (_, false) => abandoned = Some(node),
+            let has_never_started = entry.incarnation.is_none();
+            if has_never_started && witnesses.contains(&node) == is_witness {
+                return Ok(Seat::Reserved(node));
+            }
+            if entry.voter {
+                replaces = replaces.or(Some(node));
+            } else {
+                abandoned = Some(node);
             }
         }
+
         // If the members reach this process at the address of a node, that node is gone. A second machine with the
         // same name fails here.
         check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
@@ -63,34 +75,37 @@ impl Seat {
                 "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";
             return Err(ExitError::new(Exit::Unavailable, why));
         }
-        let kind = match replaces.filter(|old| witnesses.contains(old)) {
-            _ if is_witness => Some(NodeKind::Witness),
-            Some(old) => {
-                warn(&format!(
-                    "node {old} is a witness, but this machine was invited without --witness: it copies all data"
-                ));
-                Some(NodeKind::Data)
-            }
-            None => None,
+
+        let replaced_witness = replaces.filter(|old| witnesses.contains(old));
+        let kind = if is_witness {
+            Some(NodeKind::Witness)
+        } else if let Some(old) = replaced_witness {
+            warn(&format!(
+                "node {old} is a witness, but this machine was invited without --witness: it copies all data"
+            ));
+            Some(NodeKind::Data)
+        } else {
+            None
         };
         Ok(Seat::New { address, replaces, abandoned, kind })
     }
 
     /// Add the member, and create its data directory.
     pub async fn take(self, remote: &Remote, machine: &Machine) -> ExitResult {
-        let (address, replaces, abandoned, kind) = match self {
-            Seat::Reserved(node) => return init_reserved(remote, &machine.data, node).await,
-            Seat::New { address, replaces, abandoned, kind } => (address, replaces, abandoned, kind),
-        };
-        if let Some(node) = abandoned {
-            change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await?;
+        match self {
+            Seat::Reserved(node) => init_reserved(remote, &machine.data, node).await,
+            Seat::New { address, replaces, abandoned, kind } => {
+                if let Some(node) = abandoned {
+                    change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await?;
+                }
+                let role = NewRole { becomes: replaces.map_or(TargetRole::Voter, TargetRole::Instead), kind };
+                let what = format!("join as {address}");
+                let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, role, &what).await?;
+                if let Some(old) = replaces {
+                    warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
+                }
+                Ok(())
+            }
         }
-        let role = NewRole { becomes: replaces.map_or(TargetRole::Voter, TargetRole::Instead), kind };
-        let what = format!("join as {address}");
-        let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, role, &what).await?;
-        if let Some(old) = replaces {
-            warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
-        }
-        Ok(())
     }
 }

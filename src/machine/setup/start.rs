@@ -10,20 +10,20 @@ use std::time::{Duration, Instant};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// `false`: this machine has no such service.
+/// Enables and starts the node's service. Returns `false` if this machine has no such service.
 pub async fn service(machine: &Machine, deadline: Instant) -> ExitResult<bool> {
     if !manager::has_node_unit() {
         return Ok(false);
     }
     // `enable` also has systemd run the generator again.
     let started = run(&["systemctl", "--quiet", "enable", "--now", "keelfs"], deadline).await;
-    // A node that was down learns of its removal only now.
+    // A node that was down learns of its removal only now. That error comes first, because it has the remedy.
     machine.node()?;
     started?;
     Ok(true)
 }
 
-/// Mount through `/etc/fstab`.
+/// Adds the mount of a client to `/etc/fstab`, and mounts it.
 pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
     let Some(mount) = &machine.mount else { return Ok(()) };
     let mount = points::absolute(mount)?;
@@ -42,6 +42,7 @@ pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
     }
 }
 
+/// Runs a program that shows its own errors. It is killed at the deadline.
 async fn run(words: &[&str], deadline: Instant) -> ExitResult {
     let line = words.join(" ");
     let advice = "see `journalctl -t keelfs`, and repeat `keelfs setup`";

@@ -1,5 +1,9 @@
-//! Adds to the units that systemd makes of `/etc/fstab`, to that of the node, and to those of container
-//! engines and VPNs: see systemd.generator(7).
+//! The systemd generator of keelfs (see systemd.generator(7)), which orders other units around the node and the mounts.
+//!
+//! For example, Docker must start after the mount, or its containers would get the empty local directory as a volume.
+//! keelfs does not edit such units. Instead, systemd runs this at each boot and reload, and it writes drop-ins such as
+//! `docker.service.d/keelfs.conf`. They go to the mount units of `/etc/fstab`, to the node's unit, to the units that
+//! use the mount, and to VPNs.
 
 use super::quadlets;
 use crate::machine::error::{Context, ExitResult};
@@ -13,28 +17,32 @@ use std::path::Path;
 
 /// With one of these options, the administrator has chosen how long a mount waits.
 const WAIT_OPTIONS: [&str; 5] = ["bg", "fg", "retry", "x-systemd.mount-timeout", "x-systemd.automount"];
-/// How long a mount waits for its cluster at boot: as long as in the background.
+/// How long a mount waits for its cluster at boot. It is the limit of a mount in the background.
 const BOOT_WAIT: &str = "10000min";
-/// The nodes may be reachable only through one of these. Most of them do not precede `network.target`, and so would stop
-/// at the first moment of a shutdown. Each is a service, and need not be installed.
+/// The services of known VPNs, which need not be installed. The nodes may be reachable only through one of them. Most
+/// of them do not precede `network.target`, and so would stop at the first moment of a shutdown.
 const VPNS: &str = "\
     awg-quick@ cjdns dnclient fastd fastd@ husarnet innernet@ ipsec nebula nebula@ netbird netbird@ netclient openvpn \
     openvpn@ openvpn-client@ openvpn-server@ snap.tailscale.tailscaled softether-vpnclient strongswan \
     strongswan-starter strongswan-swanctl tailscaled tinc tinc@ twingate vpncloud@ warp-svc wg-quick@ xl2tpd yggdrasil \
     zerotier-one";
 
+/// Writes all drop-ins to the generator's output directory.
 pub fn generate(directory: &Path) -> ExitResult {
-    // Nothing starts after that unit, so this order cannot close a cycle, as an order before the node or a mount could.
+    // A VPN must stop after the shutdown unit, so it is ordered before that unit. Nothing starts after that unit, so
+    // this order cannot close a cycle, as an order before the node or a mount could.
     for vpn in VPNS.split(' ') {
         add(directory, &format!("{vpn}.service"), &format!("[Unit]\nBefore={SHUTDOWN_UNIT}\n"))?;
     }
+
     for line in fstab::lines() {
-        add(directory, &manager::mount_unit(&line.target)?, &drop_in(&line))?;
+        add(directory, &manager::mount_unit(&line.target)?, &drop_in_of_mount(&line))?;
     }
     if let Some(data) = settings::path_of_package("data") {
         let path = data.to_string_lossy().replace('%', "%%");
         add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={path:?}\n"))?;
     }
+
     let mut users = containers::units();
     if containers::are_chosen() {
         let points = fstab::lines().into_iter().map(|line| line.target).chain(settings::path_of_package("mount"));
@@ -46,6 +54,7 @@ pub fn generate(directory: &Path) -> ExitResult {
     Ok(())
 }
 
+/// Appends text to the drop-in of a unit.
 fn add(directory: &Path, unit: &str, text: &str) -> ExitResult {
     let drop_ins = directory.join(format!("{unit}.d"));
     let what = || format!("cannot write to {}", drop_ins.display());
@@ -55,8 +64,9 @@ fn add(directory: &Path, unit: &str, text: &str) -> ExitResult {
     file.write_all(text.as_bytes()).context(what)
 }
 
-/// Only an order, because the boot starts these units anyway. With Requires=, each restart of the node would restart
-/// all containers; with Wants=, an engine would start a node that has left its cluster.
+/// The drop-in for a unit that uses the mount. It sets only an order, because the boot starts these units anyway. With
+/// Requires=, each restart of the node would restart all containers; with Wants=, an engine would start a node that has
+/// left its cluster.
 fn drop_in_of_user() -> ExitResult<String> {
     let mut text = format!("[Unit]\nAfter={NODE_UNIT}\n");
     for line in fstab::lines() {
@@ -65,16 +75,20 @@ fn drop_in_of_user() -> ExitResult<String> {
     Ok(text)
 }
 
-fn drop_in(line: &FstabLine) -> String {
+/// The drop-in for the mount unit of a line of fstab.
+fn drop_in_of_mount(line: &FstabLine) -> String {
     let mut text = "[Unit]\nWants=keelfs-remount.service\nBefore=keelfs-shutdown.service\n".to_owned();
     let options = line.options.replace('%', "%%");
+    let has_chosen_wait = WAIT_OPTIONS.iter().any(|option| line.has(option));
     if line.is_bind() {
-        // Without one of the two options, the mount precedes local-fs.target, and so the network and the node.
+        // A bind mount can wait for the node only with one of these options. Otherwise it precedes local-fs.target, and
+        // so the network and the node.
         if line.has("_netdev") || line.has("nofail") {
             text += &format!("After=keelfs.service\n[Mount]\nOptions={options},_netdev\n");
         }
-    } else if line.has("_netdev") && line.has("nofail") && !WAIT_OPTIONS.iter().any(|option| line.has(option)) {
-        // If the unit fails, systemd never starts the services that need it. With `nofail`, nothing else waits for it.
+    } else if line.has("_netdev") && line.has("nofail") && !has_chosen_wait {
+        // Wait long for the cluster: if the unit fails, systemd never starts the services that need it. With `nofail`,
+        // nothing else waits for the unit.
         text += &format!("[Mount]\nOptions={options},fg,retry={BOOT_WAIT}\nTimeoutSec={BOOT_WAIT}\n");
     }
     text

@@ -1,5 +1,9 @@
 //! When several machines shut down together, a majority of the nodes stays until the mounts of all of them have ended.
 //!
+//! For example, a power failure makes three machines shut down at once. If the two fast ones stopped their nodes, the
+//! services of the slow one could not save their data. So each machine announces its shutdown by a [`Notice`], a
+//! session with a known label. A node that the majority needs waits until the notices of all mounts have ended.
+//!
 //! A node opens its [`Notice`] before it reads those of the others. So of two nodes that stop together, at least one
 //! knows of the other, and they cannot both rely on each other for the majority.
 
@@ -20,8 +24,8 @@ const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Wait until no other shutdown needs this node. If the cluster continues without the node, this returns its notice:
-/// close that after the node has ended.
+/// Wait until no other shutdown needs this node. If the cluster continues without the node, this returns the node's
+/// notice, which the caller must close after the node has ended.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     let notice = remote.proxy(&Notice::Node(node).purpose());
     notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
@@ -29,14 +33,20 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
         return Some(notice);
     }
+
+    // The majority needs this node.
     sleep(STAY_TIME_MIN).await;
-    if timeout(STAY_TIME_MAX, wait_for_end_of(&tree, |other| matches!(other, Notice::Mounts(_)))).await.is_err() {
+    let mounts_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Mounts(_)));
+    let waited = timeout(STAY_TIME_MAX, mounts_end).await;
+    if waited.is_err() {
         tracing::warn!("the node stops, although other machines are still shutting down and need it for a majority");
     }
     notice.close().await;
-    // Otherwise the notices of the other nodes would remain until after the next start.
-    let _ =
-        timeout(STAY_TIME_MIN + NODE_TIMEOUT, wait_for_end_of(&tree, |other| matches!(other, Notice::Node(_)))).await;
+
+    // The other nodes need the majority to close their notices, which would otherwise remain until after the next
+    // start.
+    let nodes_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Node(_)));
+    let _ = timeout(STAY_TIME_MIN + NODE_TIMEOUT, nodes_end).await;
     None
 }
 
@@ -46,7 +56,8 @@ async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Fail
     let notices = all_notices(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
     let mut reports = remote.reports(&roster).await;
-    // A node whose services are still stopping will ask the same question later, and will stay if it is needed.
+    // Only a node's own notice counts. A node whose services are still stopping will ask the same question later, and
+    // will stay if it is needed.
     for report in &mut reports {
         report.shutting_down = notices.contains(&Notice::Node(report.id));
     }

@@ -1,5 +1,8 @@
-//! Finds the quadlets that use a mount: see podman-systemd.unit(5). Podman has no daemon that could wait for the mount,
-//! and the `RequiresMountsFor=` of a quadlet has no effect on a node, whose mount has no unit at boot.
+//! Finds the quadlets that use a mount, so that the generator can order their services after it. A *quadlet* is a file
+//! from which Podman generates a service: see podman-systemd.unit(5).
+//!
+//! Podman has no daemon that could wait for the mount. And the `RequiresMountsFor=` of a quadlet has no effect on a
+//! node, whose mount has no unit at boot.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,24 +12,41 @@ const DIRECTORIES: [&str; 3] = ["/run/containers/systemd", "/etc/containers/syst
 /// The services of the quadlets that name one of these mount points, or a quadlet that does, such as that of a volume.
 pub fn services_using(points: &[PathBuf]) -> Vec<String> {
     let files = DIRECTORIES.iter().flat_map(|directory| files_below(Path::new(directory)));
-    let read = |file: PathBuf| Some((file.file_name()?.to_str()?.to_owned(), fs::read_to_string(&file).ok()?));
-    let mut others: Vec<(String, String)> = files.filter_map(read).collect();
+    let mut unmatched: Vec<Quadlet> = files.filter_map(|file| Quadlet::read(&file)).collect();
+
+    // First look for the mount points, and then for the name of each quadlet that was found.
     let mut sought: Vec<String> = points.iter().map(|point| point.to_string_lossy().into()).collect();
     let mut services = Vec::new();
     while let Some(word) = sought.pop() {
-        let has_word = |line: &str| !line.trim_start().starts_with(['#', ';']) && line.contains(&word);
-        for (name, text) in others.extract_if(.., |(_, text)| text.lines().any(has_word)) {
-            services.extend(service_of(&name, &text));
-            sought.push(name);
+        for quadlet in unmatched.extract_if(.., |quadlet| quadlet.mentions(&word)) {
+            services.extend(quadlet.service());
+            sought.push(quadlet.file_name);
         }
     }
     services
 }
 
-fn service_of(file_name: &str, text: &str) -> Option<String> {
-    let stem = file_name.strip_suffix(".container").or(file_name.strip_suffix(".kube"))?;
-    let chosen = text.lines().find_map(|line| line.trim().strip_prefix("ServiceName="));
-    Some(format!("{}.service", chosen.unwrap_or(stem)))
+struct Quadlet {
+    file_name: String,
+    text: String,
+}
+
+impl Quadlet {
+    fn read(file: &Path) -> Option<Quadlet> {
+        Some(Quadlet { file_name: file.file_name()?.to_str()?.to_owned(), text: fs::read_to_string(file).ok()? })
+    }
+
+    /// Whether a line that is not a comment contains the word.
+    fn mentions(&self, word: &str) -> bool {
+        self.text.lines().any(|line| !line.trim_start().starts_with(['#', ';']) && line.contains(word))
+    }
+
+    /// The name of the generated service. `None`: the quadlet runs no container, as that of a volume.
+    fn service(&self) -> Option<String> {
+        let stem = self.file_name.strip_suffix(".container").or(self.file_name.strip_suffix(".kube"))?;
+        let chosen = self.text.lines().find_map(|line| line.trim().strip_prefix("ServiceName="));
+        Some(format!("{}.service", chosen.unwrap_or(stem)))
+    }
 }
 
 fn files_below(directory: &Path) -> Vec<PathBuf> {

@@ -8,14 +8,14 @@
 
 use super::{majority, survivors};
 use crate::fuse::table;
-use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::error::ExitResult;
 use crate::machine::host::{fstab, manager, mounts};
 use crate::machine::mount::points::{self, Found};
 use crate::machine::process::children::{self, Daemon, Service};
 use crate::machine::remote::Remote;
 use crate::machine::settings::SETTINGS;
 use crate::monitor::notice::Notice;
-use crate::net::NodeList;
+use crate::net::{NodeId, NodeList};
 use crate::node::DataDirectory;
 use crate::proxy::Proxy;
 use crate::timing::MAJORITY_TIMEOUT;
@@ -33,38 +33,48 @@ const PROCESS_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a question to systemd is repeated while it fails.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The services count as stopped after so many checks in a row have found none stopping. A single check could fall
+/// between the end of one stop and the start of the next.
+const QUIET_CHECKS: u32 = 3;
 
-/// `own_keys`: as for [`mounts::cluster_of`].
+/// Runs the steps of a shutdown. `own_keys` finds the certificate directory for a line of fstab that names none.
 pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult {
     // The unit also stops when the package is removed, or on the order of a user.
     match ask(manager::is_shutting_down).await {
         Ok(true) => {}
         Ok(false) => return Ok(()),
         Err(why) => {
-            // This does no harm on a machine that keeps running.
+            // It is unknown whether the machine shuts down. A sync does no harm if it keeps running.
             sync_mounts();
             return Err(why);
         }
     }
+
+    // Ask the nodes of other machines to stay until our mounts have ended: see `majority`.
     let notices = notices(own_keys);
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
+
     match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
         Ok(Ok(())) => {}
         Ok(Err(why)) => tracing::warn!("the mounts end, although services may still be stopping: {why}"),
         Err(_) => tracing::warn!("services are still stopping: the mounts end without them"),
     }
-    // A look at a process can block, if the process waits for a file system.
-    if timeout(PROCESS_TIMEOUT + QUESTION_TIMEOUT, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await.is_err() {
+
+    // This has a time limit of its own, because examining a process can block if it waits for a file system.
+    let ended = timeout(PROCESS_TIMEOUT + QUESTION_TIMEOUT, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await;
+    if ended.is_err() {
         tracing::warn!("cannot find all programs that still use the mounts: the mounts end without them");
     }
-    // umount(8) would not wait until the process has sent its queue.
+
+    // End the mounts by a signal, because umount(8) would not wait until the process has sent its queue.
     end_all(&Daemon::all(&Service::AnyMount), "mount");
     join_all(notices.iter().map(Proxy::close)).await;
     stop_node().await;
     Ok(())
 }
 
+/// Asks systemd a question, and repeats it for a while if it fails.
 async fn ask<T>(question: fn() -> ExitResult<T>) -> ExitResult<T> {
     let deadline = Instant::now() + QUESTION_TIMEOUT;
     loop {
@@ -84,16 +94,15 @@ fn sync_mounts() {
     }
 }
 
-/// For the clusters of the node and of the mounts in fstab.
+/// The notices that this machine's mounts still need a cluster: one for each mount of fstab, and one for the node.
 fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
-    let notice = |cluster: ExitResult<Remote>, node| {
-        let warn = |why: &ExitError| tracing::warn!("cannot announce the shutdown to the cluster: {why}");
-        Some(cluster.inspect_err(warn).ok()?.proxy(&Notice::Mounts(node).purpose()))
-    };
-    let clusters = lines.iter().map(|line| mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT));
-    let mut notices: Vec<Proxy> = clusters.filter_map(|cluster| notice(cluster, None)).collect();
+    let mut notices = Vec::new();
+    for line in &lines {
+        notices.extend(notice(mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT), None));
+    }
+
     let data = mounts::data_of_node();
     if DataDirectory::exists(&data) {
         let node = DataDirectory::read_identity(&data).ok().map(|identity| identity.node);
@@ -102,32 +111,48 @@ fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     notices
 }
 
-/// This includes engines, the logins of users, and services that do not declare that they use the tree.
+/// A proxy whose session, once it is opened, is the notice to this cluster. `node` is this machine's node in it.
+fn notice(cluster: ExitResult<Remote>, node: Option<NodeId>) -> Option<Proxy> {
+    match cluster {
+        Ok(remote) => Some(remote.proxy(&Notice::Mounts(node).purpose())),
+        Err(why) => {
+            tracing::warn!("cannot announce the shutdown to the cluster: {why}");
+            None
+        }
+    }
+}
+
+/// Waits until systemd stops no other unit. This includes engines, the logins of users, and services that do not
+/// declare that they use the tree.
 async fn wait_for_services() -> ExitResult {
-    // One look could fall between the end of a job and the start of the next.
-    let mut quiet_looks = 0;
-    while quiet_looks < 3 {
+    let mut quiet_checks = 0;
+    while quiet_checks < QUIET_CHECKS {
         sleep(POLL_INTERVAL).await;
-        quiet_looks = if ask(manager::is_stopping_others).await? { 0 } else { quiet_looks + 1 };
+        quiet_checks = if ask(manager::is_stopping_others).await? { 0 } else { quiet_checks + 1 };
     }
     Ok(())
 }
 
-/// Each on its own, so that a process that cannot be ended does not affect the others.
+/// Ends each process in a thread of its own, so that one that cannot be ended does not affect the others. `kind` is
+/// `mount` or `node`, for the log.
 fn end_all(processes: &[Daemon], kind: &str) {
-    let end = |process: &Daemon| match children::end(std::slice::from_ref(process), PROCESS_TIMEOUT) {
-        Ok(killed) if killed.is_empty() => {}
-        Ok(_) => tracing::warn!("the {kind} of process {} has not ended in time, and was killed", process.pid),
-        Err(why) => tracing::warn!("cannot end a {kind}: {why}"),
-    };
     std::thread::scope(|scope| {
         for process in processes {
-            scope.spawn(move || end(process));
+            scope.spawn(move || end(process, kind));
         }
     });
 }
 
-/// The node does not wait for systemd to stop it, because its notice and a VPN must outlive the node.
+fn end(process: &Daemon, kind: &str) {
+    match children::end(std::slice::from_ref(process), PROCESS_TIMEOUT) {
+        Ok(killed) if killed.is_empty() => {}
+        Ok(_) => tracing::warn!("the {kind} of process {} has not ended in time, and was killed", process.pid),
+        Err(why) => tracing::warn!("cannot end a {kind}: {why}"),
+    }
+}
+
+/// Stops the node once no other machine needs it. That is not left to systemd, because the node's notice and a VPN must
+/// outlive the node.
 async fn stop_node() {
     let Some(process) = node_process().await else { return };
     let notice = wait_until_spare().await.unwrap_or_else(|why| {
@@ -140,6 +165,7 @@ async fn stop_node() {
     }
 }
 
+/// The process of the node's service. If systemd does not answer, it is the node that has the package's settings.
 async fn node_process() -> Option<Daemon> {
     match ask(manager::node_process).await {
         Ok(pid) => Daemon::open(pid?, &Service::AnyNode),

@@ -12,9 +12,11 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Sends SIGTERM to the remaining users of the mounts, and SIGKILL to those that are left after `limit`.
 pub fn end(limit: Duration) {
     let deadline = Instant::now() + limit;
-    let spared = running_services(&users(&BTreeSet::new()));
+    let all_users = users(&BTreeSet::new());
+    let spared = running_services(&all_users);
     let mut survivors = users(&spared);
     for survivor in &survivors {
         send(survivor, Signal::TERM);
@@ -31,6 +33,7 @@ pub fn end(limit: Duration) {
     }
 }
 
+/// The processes that use a keelfs mount, except process 1 and those of the spared services.
 fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     let Table(mut mounts) = Table::own();
     mounts.retain(|mount| mount.is_ours());
@@ -39,7 +42,8 @@ fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     users
 }
 
-/// A service that still runs is ordered to stop later, and the mounts may need it: a VPN is an example.
+/// The services of these processes that still run. Such a service is ordered to stop later, and the mounts may need it:
+/// a VPN is an example. If systemd does not answer, all count as running.
 fn running_services(users: &[MountUser]) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = users.iter().filter_map(MountUser::service).map(String::from).collect();
     match units::show(&Vec::from_iter(names.iter().cloned())) {

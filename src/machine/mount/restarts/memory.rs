@@ -1,4 +1,7 @@
-//! The records of one mount point, in a local file, for the next mount there.
+//! Stores the histories of one mount point in a local file, for the next mount there.
+//!
+//! When a mount is killed, its containers may crash before the next mount runs. Only this file then says that they were
+//! running, and so should run again. Other releases read the file too, so its JSON must not change.
 
 use super::rules::Record;
 use super::subject::Key;
@@ -15,8 +18,10 @@ pub const DIRECTORY: &str = "/var/lib/keelfs-containers";
 
 pub type Records = BTreeMap<Key, Record>;
 
+/// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
+    /// The id of the boot during which the file was written.
     boot: String,
     records: Vec<(Key, Record)>,
 }
@@ -27,7 +32,7 @@ pub fn save(point: &Path, records: &Records) -> io::Result<()> {
     durable::replace(&file_of(point), &serde_json::to_vec(&stored)?, 0o600)
 }
 
-/// What a new mount takes over.
+/// The histories with which a new mount at this point begins. Empty if the file is missing or damaged.
 pub fn inherit(point: &Path) -> Records {
     parse(&fs::read(file_of(point)).unwrap_or_default(), &proc::boot_id())
 }
@@ -35,15 +40,26 @@ pub fn inherit(point: &Path) -> Records {
 fn parse(bytes: &[u8], boot: &str) -> Records {
     let stored: Stored = serde_json::from_slice(bytes).unwrap_or_default();
     let has_booted = stored.boot != boot;
-    let inherited = |(key, record): (Key, Record)| match (&key, record) {
+    let mut inherited = Records::new();
+    for (key, record) in stored.records {
+        if let Some(record) = inherited_history(&key, record, has_booted) {
+            inherited.insert(key, record);
+        }
+    }
+    inherited
+}
+
+/// What a history of the former mount means to the new one. `None`: the subject is forgotten.
+fn inherited_history(key: &Key, record: Record, has_booted: bool) -> Option<Record> {
+    match (key, record) {
         // Other supervisors move their containers away from a machine that is down.
         (Key::SwarmService(_) | Key::Volumes(_), _) | (_, Record::Unrelated) if has_booted => None,
         (Key::Unit(_), Record::GivenUp) if has_booted => None,
-        (Key::Container(..), Record::Runs | Record::Awaited) if has_booted => Some((key, Record::BeforeBoot)),
-        (_, Record::Runs) => Some((key, Record::Awaited)),
-        _ => Some((key, record)),
-    };
-    stored.records.into_iter().filter_map(inherited).collect()
+        (Key::Container(..), Record::Runs | Record::Awaited) if has_booted => Some(Record::BeforeBoot),
+        // What ran on the former mount must be seen to work on the new one.
+        (_, Record::Runs) => Some(Record::Awaited),
+        _ => Some(record),
+    }
 }
 
 fn file_of(point: &Path) -> PathBuf {

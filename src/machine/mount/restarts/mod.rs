@@ -1,11 +1,22 @@
-//! Keeps the containers and listed services of a mount running, and on the live mount. Fencing is what makes a loss
-//! safe; this only cures it.
+//! Keeps the containers and listed services of a mount running, and on the live mount.
 //!
-//! One loop compares what should run (`memory`) with what does (`survey`), decides (`rules`), and acts (`subject`). No
-//! action counts as successful: a subject is reported until a later check has seen it work.
+//! For example, the process of a mount is killed, and the node mounts again. A database container still has the dead
+//! mount as its volume, and its engine sees no reason to restart it. The new mount finds that container, kills it, and
+//! starts it again. The same happens to a container that the mount has fenced after it lost a lock. Fencing is what
+//! makes such a loss safe; this module only gets the programs working again.
 //!
-//! Nothing is ended before a new start can succeed: a majority must answer, and the bind mounts must be back. Dead
-//! mounts at other paths are left to their own successors, which may have other options or no majority yet.
+//! Each such container or service is a *subject*. A thread of the mount's process repeats a *check* of four steps:
+//!
+//! 1. `survey` finds the subjects, and their present states.
+//! 2. `rules` decides on an action for each, from its state and its *history*: what earlier checks have seen and done.
+//! 3. `subject` carries out the actions.
+//! 4. `memory` saves the histories for the next mount.
+//!
+//! Invariants:
+//!
+//! * No action counts as successful: a subject is reported until a later check has seen it work.
+//! * Nothing is ended before a new start can succeed: a majority must answer, and the bind mounts must be back.
+//! * Dead mounts at other paths are left to their own successors, which may have other options or no majority yet.
 
 mod memory;
 mod rules;
@@ -32,7 +43,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subject::{Ending, Key, Subject};
-use survey::Survey;
+use survey::{PendingStart, Survey};
 use tokio::runtime::Handle;
 use watched::Watched;
 
@@ -41,7 +52,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// How long the bind mounts of `/etc/fstab` may take to return. Their watcher needs a few seconds.
 const BIND_TIMEOUT: Duration = Duration::from_secs(30);
-/// For this long after a new mount or an outage, a failure still counts as its result.
+/// For this long after a new mount or an outage, the failure of a subject still counts as a result of that event.
 const SETTLING_TIME: Duration = Duration::from_secs(15);
 
 /// Run the loop for the mount that this process serves at `path`, until the result is dropped. Without the option
@@ -61,23 +72,29 @@ pub fn spawn(
         (!workloads::has_cgroups(), "cgroup v2 is not mounted"),
         (device.is_none(), "the mount is not in the namespace of its process"),
     ];
-    if let Some((_, why)) = obstacles.iter().find(|(exists, _)| *exists && restart) {
+    if restart && let Some((_, why)) = obstacles.iter().find(|(exists, _)| *exists) {
         tracing::warn!("the option restart has no effect at {}: {why}", path.display());
     }
-    if let Some(device) = device.filter(|_| is_root) {
-        let (runtime, findings) = (Handle::current(), Arc::downgrade(&findings));
+
+    if is_root && let Some(device) = device {
+        let runtime = Handle::current();
+        let findings = Arc::downgrade(&findings);
         let mount = Watched { path: path.into(), device, restart, proxy: proxy.clone(), runtime, fences, findings };
         std::thread::spawn(move || watch(&mount));
     }
     findings
 }
 
+/// The loop, which runs until the mount has ended.
 fn watch(mount: &Watched) {
-    if !(mount.restart || (containers::are_chosen() && points::is_permanent(&mount.path))) {
+    let is_wanted = mount.restart || (containers::are_chosen() && points::is_permanent(&mount.path));
+    if !is_wanted {
         return;
     }
+
     let mut restarts = Restarts::new(mount);
-    let (mut checked, mut cgroups) = (Instant::now(), None);
+    let mut checked = Instant::now();
+    let mut cgroups = None;
     while mount.findings.strong_count() > 0 {
         // The number changes when a container or a service starts or ends.
         let former_cgroups = std::mem::replace(&mut cgroups, workloads::cgroup_count());
@@ -90,25 +107,35 @@ fn watch(mount: &Watched) {
     }
 }
 
+/// Something that `keelfs status` shows.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Problem {
+    /// The subject, if its supervisor is restarting it. [`Action::KeepReport`] keeps only such problems.
+    restarting: Option<Key>,
+    text: String,
+}
+
+/// What the loop remembers from one check to the next.
 struct Restarts<'a> {
     mount: &'a Watched,
+    /// The history of each subject, and what was last saved of that.
     records: Records,
     saved: Records,
-    /// See [`Facts::starts`].
+    /// How often the loop has started each subject since it last worked.
     starts: BTreeMap<Key, u32>,
-    /// See [`Facts::had_policy`].
+    /// The subjects that had a restart policy at the last check.
     with_policy: BTreeSet<Key>,
-    /// With the key of a subject that is restarting.
-    problems: BTreeSet<(Option<Key>, String)>,
-    /// When each was ended, as time since the boot, while its processes still exist.
+    /// The problems of the last check.
+    problems: BTreeSet<Problem>,
+    /// The workloads that the loop has ended, and whose processes still exist; each with that time since the boot.
     ended: BTreeMap<Workload, Duration>,
-    /// See [`Survey::owed`].
-    owed: BTreeMap<Key, (String, Instant)>,
+    /// The containers that the loop has ended, and not yet started.
+    owed: BTreeMap<Key, PendingStart>,
     /// The earlier mounts at this path whose process has ended.
     dead: BTreeSet<Device>,
     /// Since when the mount works. `None`: it waits for a majority.
     available: Option<Instant>,
-    /// When the bind mounts were back, as time since the boot.
+    /// When the bind mounts were back, or the wait for them has ended, as time since the boot. `None`: not yet.
     repaired: Option<Duration>,
     /// The last check has ended or started something.
     has_acted: bool,
@@ -133,28 +160,35 @@ impl Restarts<'_> {
         }
     }
 
+    /// Whether the mount is new, or has just had an outage.
     fn is_settling(&self) -> bool {
         self.repaired.is_none() || self.available.is_none_or(|since| since.elapsed() < SETTLING_TIME)
     }
 
+    /// Whether the next check should follow soon.
     fn is_busy(&self) -> bool {
         self.has_acted || self.is_settling()
     }
 
     fn check(&mut self) {
         if mounts::is_remounting() {
-            // It has made sure that no container of another supervisor runs.
+            // `keelfs remount` has made sure that no container of another supervisor runs, so forget those.
             self.records.retain(|key, _| !matches!(key, Key::Volumes(_)));
             return;
         }
+
+        // Wait for a majority, and note when the bind mounts are back.
         if self.available.is_none() && !self.mount.has_majority() {
             return;
         }
         let available = *self.available.get_or_insert_with(Instant::now);
         let binds = self.mount.binds();
-        if binds.iter().all(|bind| self.mount.is_mounted_at(&bind.target)) || available.elapsed() >= BIND_TIMEOUT {
+        let are_binds_back = binds.iter().all(|bind| self.mount.is_mounted_at(&bind.target));
+        if are_binds_back || available.elapsed() >= BIND_TIMEOUT {
             self.repaired.get_or_insert_with(since_boot);
         }
+
+        // Find the subjects, and decide.
         let devices = self.note_dead_mounts();
         let deadline = Instant::now() + INTERVAL_MAX;
         let survey = Survey {
@@ -171,22 +205,33 @@ impl Restarts<'_> {
         };
         let (subjects, failure) = survey.subjects();
         let (plan, records) = self.decide(subjects, survey.is_settling);
-        self.has_acted = plan.iter().any(|(_, action)| *action > Action::Report);
-        if (self.has_acted || records != self.records) && !self.may_proceed() {
-            return;
+        self.has_acted = plan.iter().any(|(_, action)| action.starts_or_ends());
+        if self.has_acted || records != self.records {
+            let may_proceed = self.confirm_normal_operation();
+            if !may_proceed {
+                return;
+            }
         }
-        self.records = records;
-        let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
-        self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
-        self.starts.retain(|key, _| self.records.get(key).is_some_and(|record| *record != Record::Runs));
-        self.owed.retain(|key, _| self.records.get(key) == Some(&Record::Ended));
+
+        // Carry out the plan.
+        self.remember(&plan, records);
         self.report(&plan, failure.map(|why| why.message));
         self.end_all(&plan);
         self.start_all(&plan);
         self.save();
     }
 
-    /// Returns the devices of all mounts that were at this path. After a lazy unmount, an earlier mount may end later.
+    /// Adopts the new histories, and forgets the counts and pending starts that they make obsolete.
+    fn remember(&mut self, plan: &[(Subject, Action)], records: Records) {
+        self.records = records;
+        let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
+        self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
+        self.starts.retain(|key, _| self.records.get(key).is_some_and(|record| *record != Record::Runs));
+        self.owed.retain(|key, _| self.records.get(key) == Some(&Record::Ended));
+    }
+
+    /// Returns the devices of all mounts that were at this path, including the live one. After a lazy unmount, an
+    /// earlier mount may end at any later time. Then the settling time begins again.
     fn note_dead_mounts(&mut self) -> BTreeSet<Device> {
         let mut devices = dead_mounts::recorded_at(&self.mount.path);
         devices.remove(&self.mount.device);
@@ -199,6 +244,7 @@ impl Restarts<'_> {
         devices
     }
 
+    /// Applies the rules to each subject. Returns the actions, and the new histories.
     fn decide(&self, mut subjects: Vec<Subject>, is_settling: bool) -> (Vec<(Subject, Action)>, Records) {
         if !self.mount.is_mounted_at(&self.mount.path) {
             // After a lazy unmount, only the programs that this mount has fenced remain its task.
@@ -207,7 +253,9 @@ impl Restarts<'_> {
                     || self.records.get(&subject.key) == Some(&Record::Ended)
             });
         }
-        let (mut plan, mut records) = (Vec::new(), Records::new());
+
+        let mut plan = Vec::new();
+        let mut records = Records::new();
         for subject in subjects {
             let (action, record) = rules::decide(Facts {
                 state: subject.state,
@@ -218,21 +266,26 @@ impl Restarts<'_> {
                 starts: self.starts.get(&subject.key).copied().unwrap_or(0),
                 is_settling,
             });
-            records.extend(record.map(|record| (subject.key.clone(), record)));
+            if let Some(record) = record {
+                records.insert(subject.key.clone(), record);
+            }
             plan.push((subject, action));
         }
         (plan, records)
     }
 
-    /// What ends in a shutdown, a remount or an outage must be neither started nor forgotten. The cluster is asked only
-    /// now, because a question keeps the lease of an idle mount alive.
-    fn may_proceed(&mut self) -> bool {
+    /// Returns `false` during a shutdown, a remount or an outage: a subject that ends then must be neither started nor
+    /// forgotten. This is called only when there is something to do, because a question to the cluster keeps the lease
+    /// of an idle mount alive.
+    fn confirm_normal_operation(&mut self) -> bool {
         if mounts::is_remounting() || manager::is_shutting_down().unwrap_or(false) {
             return false;
         }
         if self.mount.has_majority() {
             return true;
         }
+
+        // An outage has begun. The units and containers that ran until now are expected to run after it.
         self.available = None;
         self.starts.clear();
         for (key, record) in &mut self.records {
@@ -243,49 +296,64 @@ impl Restarts<'_> {
         false
     }
 
+    /// Logs the new problems, and hands all to the mount, which tells the cluster. `failure`: why the check has missed
+    /// some subjects.
     fn report(&mut self, plan: &[(Subject, Action)], failure: Option<String>) {
         let mut problems = BTreeSet::new();
         for (subject, action) in plan {
-            let key = Some(subject.key.clone());
-            if *action == Action::KeepReport {
-                problems.extend(self.problems.iter().filter(|(known, _)| *known == key).cloned());
-            } else if *action >= Action::Report {
-                problems.insert((key.filter(|_| subject.state == State::Changing), subject.problem(*action)));
+            match action {
+                Action::Nothing => {}
+                Action::KeepReport => {
+                    let known = self.problems.iter().filter(|known| known.restarting.as_ref() == Some(&subject.key));
+                    problems.extend(known.cloned());
+                }
+                Action::Report | Action::Start | Action::Stop | Action::Kill => {
+                    let restarting = (subject.state == State::Changing).then(|| subject.key.clone());
+                    problems.insert(Problem { restarting, text: subject.problem(*action) });
+                }
             }
         }
-        problems.extend(failure.map(|why| (None, format!("some containers or services cannot be checked; {why}"))));
-        for (_, problem) in problems.difference(&self.problems) {
+        if let Some(why) = failure {
+            let text = format!("some containers or services cannot be checked; {why}");
+            problems.insert(Problem { restarting: None, text });
+        }
+
+        for Problem { text: problem, .. } in problems.difference(&self.problems) {
             tracing::warn!("{problem}");
         }
         self.problems = problems;
-        self.mount.tell(|findings| findings.problems = self.problems.iter().map(|(_, text)| text.clone()).collect());
+        let texts = self.problems.iter().map(|problem| problem.text.clone());
+        self.mount.update_findings(|findings| findings.problems = texts.collect());
     }
 
+    /// Stops or kills the subjects for which the plan says so, all at the same time.
     fn end_all(&mut self, plan: &[(Subject, Action)]) {
+        // A workload is ended only once, even if its processes take long to go.
         self.ended.retain(|workload, ended| workload.began().is_some_and(|began| began <= *ended));
-        let is_new = |subject: &Subject| subject.workload.as_ref().is_some_and(|own| !self.ended.contains_key(own));
-        let due: Vec<_> = plan.iter().filter(|(subject, action)| *action >= Action::Stop && is_new(subject)).collect();
-        // Beforehand, because this process may be killed meanwhile.
-        let containers = due.iter().map(|(subject, _)| &subject.key).filter(|key| matches!(key, Key::Container(..)));
-        self.records.extend(containers.map(|key| (key.clone(), Record::Ended)));
+        let is_new =
+            |subject: &Subject| subject.workload.as_ref().is_some_and(|workload| !self.ended.contains_key(workload));
+        let due: Vec<_> = plan.iter().filter(|(subject, action)| action.ends() && is_new(subject)).collect();
+
+        // Save first that these containers need a start, because this process may be killed while it ends them.
+        for (subject, _) in &due {
+            if matches!(subject.key, Key::Container(..)) {
+                self.records.insert(subject.key.clone(), Record::Ended);
+            }
+        }
         self.save();
+
         let begun = since_boot();
         let outcomes = engines::in_parallel(&due, |(subject, action)| subject.end(*action));
         for ((subject, action), outcome) in due.into_iter().zip(outcomes) {
             match outcome {
-                Ok(Ending::ByOwner) => _ = self.records.remove(&subject.key),
-                Ok(ending) => {
-                    self.mount.note_restart(subject, *action);
-                    self.ended.extend(subject.workload.clone().map(|workload| (workload, begun)));
-                    if ending == Ending::Restarted {
-                        self.records.insert(subject.key.clone(), Record::Awaited);
-                    } else if let Ending::WithJobs(jobs) = ending {
-                        self.records.extend(jobs.into_iter().map(|job| (Key::Unit(job), Record::GivenUp)));
-                    } else if let Some(container) = subject.container.as_ref().filter(|own| own.has_restart_policy) {
-                        self.owed.insert(subject.key.clone(), (container.name.clone(), Instant::now()));
-                    }
+                Ok(Ending::ByOwner) => {
+                    self.records.remove(&subject.key);
                 }
-                // Something else has ended it.
+                Ok(outcome) => {
+                    self.mount.note_restart(subject, *action);
+                    self.note_end(subject, outcome, begun);
+                }
+                // Something else has ended the subject meanwhile.
                 Err(_) if subject.workload.as_ref().and_then(Workload::began).is_none() => {
                     self.records.insert(subject.key.clone(), Record::Awaited);
                 }
@@ -294,21 +362,49 @@ impl Restarts<'_> {
         }
     }
 
+    /// Remembers that the loop has ended a subject. `begun` is when it began to do so, as time since the boot.
+    fn note_end(&mut self, subject: &Subject, outcome: Ending, begun: Duration) {
+        if let Some(workload) = &subject.workload {
+            self.ended.insert(workload.clone(), begun);
+        }
+        match outcome {
+            Ending::Restarted => {
+                self.records.insert(subject.key.clone(), Record::Awaited);
+            }
+            Ending::WithJobs(jobs) => {
+                self.records.extend(jobs.into_iter().map(|job| (Key::Unit(job), Record::GivenUp)))
+            }
+            Ending::Ended | Ending::ByOwner => {
+                if let Some(container) = &subject.container
+                    && container.has_restart_policy
+                {
+                    let pending = PendingStart { name: container.name.clone(), ended: Instant::now() };
+                    self.owed.insert(subject.key.clone(), pending);
+                }
+            }
+        }
+    }
+
+    /// Starts the subjects for which the plan says so. Until the bind mounts are back, only their units are started.
     fn start_all(&mut self, plan: &[(Subject, Action)]) {
         let is_bind = |subject: &Subject| matches!(&subject.key, Key::Unit(name) if name.ends_with(".mount"));
-        let due = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);
-        let mut due: Vec<_> = due.filter(|subject| self.repaired.is_some() || is_bind(subject)).collect();
+        let planned = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);
+        let mut due: Vec<_> = planned.filter(|subject| self.repaired.is_some() || is_bind(subject)).collect();
         due.sort_by_key(|subject| subject.container.as_ref().map(engines::Container::start_order));
+
         for subject in due {
             tracing::warn!("starting {}", subject.name);
             *self.starts.entry(subject.key.clone()).or_default() += 1;
             match subject.start() {
-                Ok(()) => _ = self.records.insert(subject.key.clone(), Record::Awaited),
+                Ok(()) => {
+                    self.records.insert(subject.key.clone(), Record::Awaited);
+                }
                 Err(why) => tracing::warn!("{why}"),
             }
         }
     }
 
+    /// Saves changed histories. After a lazy unmount, the file belongs to the next mount at this path.
     fn save(&mut self) {
         if self.records == self.saved || !self.mount.is_mounted_at(&self.mount.path) {
             return;

@@ -1,131 +1,166 @@
-//! What to do about one container or service. Where the facts leave a doubt, the rules report and change nothing.
+//! Decides what to do about one subject: a container or a service. [`decide`] is a pure function of the [`Facts`].
+//!
+//! For example, a container does not run, and its engine shows an error about its volume. If its history says that it
+//! ran on the former mount, it is started. Without a history, the error may be months old, so it is only reported.
+//! Wherever the facts leave a doubt, the rules report and change nothing.
 //!
 //! A start needs the owner's wish for restarts, and evidence that the subject should run now. For a container, only a
-//! record is such evidence, because the engines keep an error for ever. For a unit, the journal of this boot is too.
+//! history is such evidence, because the engines keep an error for ever. For a unit, the journal of this boot is too.
 
 use crate::fs::Harm;
 use serde::{Deserialize, Serialize};
 
-/// systemd repeats the start of a unit by itself, so a unit gets only one start.
+/// How often keelfs starts a container that does not come to work.
 const CONTAINER_STARTS_MAX: u32 = 3;
+/// systemd repeats the start of a unit by itself, so keelfs starts a unit only once.
+const UNIT_STARTS_MAX: u32 = 1;
 
+/// What a check has found out about a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It runs, and sees the live mount.
+    /// The subject runs, and sees the live mount.
     Works,
-    /// The same, but not for long enough to rule out a crash loop.
+    /// The subject runs and sees the live mount, but has not run for long enough to rule out a crash loop.
     Young,
+    /// The subject runs, but cannot work properly.
     Faulty(Fault),
-    /// Its supervisor is starting or stopping it.
+    /// Its supervisor is starting or stopping the subject.
     Changing,
-    /// Its engine has tried to start it, and may have failed for lack of the mount.
+    /// The engine has tried to start a container, and may have failed for lack of the mount.
     NotStarted,
     /// A unit is down, although the last order was to start it.
     Failed,
-    /// The journal may still say the same, but its owner has given up with `systemctl reset-failed`.
+    /// A unit had failed, but its owner has given up with `systemctl reset-failed`. The journal may still show a start.
     Reset,
-    /// It has ended, and not in the way that a stop usually does.
+    /// The subject has ended, and not in the way that a stop usually ends it.
     Crashed,
+    /// The subject has ended as after an orderly stop.
     Stopped,
-    /// Its supervisor cannot be asked, or only its supervisor knows that it runs.
+    /// The supervisor cannot be asked, or only the supervisor knows that the subject runs.
     Unknown,
 }
 
+/// Why a running subject cannot work properly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It has lost a lock, changes, or open files.
+    /// The subject has lost a lock, changes, or open files.
     Loss(Harm),
-    /// It has lost nothing, but sees a dead mount, or the local directory under the mount.
+    /// The subject has lost nothing, but sees a dead mount, or the local directory under the mount.
     Volume,
-    /// It has such a volume although it began after the mount. A restart would meet the same.
+    /// The subject has such a volume although it started after the mount. So a restart would not help.
     LastingVolume,
-    /// Its volume was deleted or replaced. Only its owner knows when the path has the right files again.
+    /// A volume was deleted or replaced. Only the owner knows when the path has the right files again.
     DeletedVolume,
-    /// It shares a namespace, such as the network, with a container that has been restarted since.
+    /// The subject shares a namespace, such as the network, with a container that has been restarted since.
     Namespace,
 }
 
+/// Who starts a subject again after it has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// It has a restart policy, or is a unit but no job.
+    /// keelfs may: it is a container with a restart policy, or a unit that is not a job.
     Restart,
+    /// Nobody: it is a container without a restart policy, or a job.
     Never,
-    /// It has a restart policy, but its owner has told keelfs to leave it alone.
+    /// The container has a restart policy, but its owner has told keelfs to leave it alone.
     Exempt,
-    /// It was started with `--rm`. Whoever did that may start a successor.
+    /// The container was started with `--rm`. Whoever did that may start a successor.
     Disposable,
-    /// Another supervisor, such as Swarm or the kubelet, replaces it.
+    /// Another supervisor, such as Swarm or the kubelet, replaces the container.
     Supervised,
 }
 
-/// What is remembered from one check to the next, also across mounts and boots.
+/// What is remembered about a subject from one check to the next, also across mounts and boots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
+    /// The subject ran at the last check.
     Runs,
-    /// It ran when the mount failed, and has not worked since.
+    /// The subject ran when the mount failed, and has not worked since.
     Awaited,
-    /// It ran when the machine went down.
+    /// The subject ran when the machine went down.
     BeforeBoot,
-    /// keelfs has ended it, and owes it a start.
+    /// keelfs has ended the subject, and must start it again.
     Ended,
-    /// It has failed while the mount worked.
+    /// The subject has failed while the mount worked.
     Unrelated,
-    /// The starts of keelfs have not helped. No later mount repeats them, because its owner may have replaced it by then.
+    /// The starts by keelfs have not helped. No later mount repeats them, because the owner may have replaced the
+    /// subject by then.
     GivenUp,
 }
 
+/// All that the rules know about a subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     pub state: State,
     pub policy: Policy,
-    /// It had a restart policy at the last check.
+    /// The subject had a restart policy at the last check.
     pub had_policy: bool,
+    /// `None`: nothing is remembered about the subject.
     pub record: Option<Record>,
-    /// False with `norestart`, and for a container that is paused or exempt.
+    /// Whether keelfs may stop or kill the subject: not with `norestart`, nor if it is paused or exempt.
     pub may_end: bool,
-    /// How often keelfs has started it since it last worked.
+    /// How often keelfs has started the subject since it last worked.
     pub starts: u32,
     /// The mount is new, or has just had an outage.
     pub is_settling: bool,
 }
 
-/// `keelfs status` names the subject of each action from `Report` on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What to do about a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Nothing,
-    /// If it was reported as restarting.
+    /// If the subject was reported as restarting, keep that report.
     KeepReport,
+    /// Have `keelfs status` name the subject. The following actions do that too.
     Report,
     Start,
     Stop,
     Kill,
 }
 
-/// The action, and the new record.
+impl Action {
+    pub fn ends(self) -> bool {
+        matches!(self, Action::Stop | Action::Kill)
+    }
+
+    pub fn starts_or_ends(self) -> bool {
+        self == Action::Start || self.ends()
+    }
+}
+
+/// Returns the action for a subject, and its new history. With `None`, the subject is forgotten.
 pub fn decide(facts: Facts) -> (Action, Option<Record>) {
     use Record::{Awaited, BeforeBoot, Ended, GivenUp, Runs, Unrelated};
     let Facts { state, policy, record, starts, is_settling, .. } = facts;
+    // The subject should run, but has not been seen to work since a failure.
     let is_awaited = matches!(record, Some(Awaited | BeforeBoot | Ended | GivenUp));
     let has_policy = policy == Policy::Restart;
-    let start_at_most = |limit, next| {
+    // The owner has removed the policy to keep the subject down, or no boot starts it.
+    let is_meant_to_stay_down =
+        policy == Policy::Never && (facts.had_policy || matches!(record, Some(GivenUp | BeforeBoot)));
+    let start_at_most = |limit, next_history| {
         let may_start = has_policy && starts < limit && record != Some(GivenUp);
-        if may_start { (Action::Start, Some(next)) } else { (Action::Report, Some(GivenUp)) }
+        if may_start { (Action::Start, Some(next_history)) } else { (Action::Report, Some(GivenUp)) }
     };
+
     match state {
+        // The subject runs, or may run. After a failure, it stays awaited until it has worked for a while.
         State::Unknown => (Action::Nothing, record.or(Some(Runs))),
         State::Works if is_awaited && is_settling => (Action::Nothing, Some(Awaited)),
         State::Young if is_awaited => (Action::KeepReport, Some(Awaited)),
         State::Works | State::Young => (Action::Nothing, Some(Runs)),
-        State::Faulty(fault) => cure(fault, facts),
+        State::Faulty(fault) => decide_on_fault(fault, facts),
         State::Changing if is_awaited => (Action::Report, record),
         State::Changing => (Action::Nothing, record),
 
-        State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => start_at_most(1, Awaited),
-        State::Failed | State::Reset => (Action::Nothing, Some(Unrelated)),
-        // Its owner has removed the policy to keep it down, or no boot starts it.
-        _ if policy == Policy::Never && (facts.had_policy || matches!(record, Some(GivenUp | BeforeBoot))) => {
-            (Action::Nothing, None)
+        // A unit has failed. It is started only if the mount may be the cause.
+        State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => {
+            start_at_most(UNIT_STARTS_MAX, Awaited)
         }
+        State::Failed | State::Reset => (Action::Nothing, Some(Unrelated)),
+
+        // The subject is down in another way. It is started if keelfs has ended it, or its start has lacked the mount.
+        _ if is_meant_to_stay_down => (Action::Nothing, None),
         _ if record == Some(Ended) && !has_policy => (Action::Report, record),
         _ if record == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
         State::NotStarted if has_policy && record.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
@@ -135,20 +170,21 @@ pub fn decide(facts: Facts) -> (Action, Option<Record>) {
     }
 }
 
-fn cure(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
+/// [`decide`] for a subject that runs with a fault. One with a loss is killed, and any other gets an orderly stop.
+fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
     let action = match (fault, facts.policy) {
         _ if !facts.may_end => Action::Report,
         (Fault::LastingVolume | Fault::DeletedVolume, _) => Action::Report,
         (Fault::Loss(_), _) => Action::Kill,
         // A supervisor could take an orderly end for a completed job.
         (_, Policy::Supervised) => Action::Kill,
-        // It could not be started again, and may still do useful work.
+        // The subject could not be started again, and may still do useful work.
         _ if facts.policy == Policy::Never || facts.starts >= CONTAINER_STARTS_MAX => Action::Report,
         _ => Action::Stop,
     };
     let record = match (fault, facts.policy) {
         (Fault::DeletedVolume, _) => Some(Record::Runs),
-        // After a partition, the successor usually runs on another machine.
+        // After a partition, the successor usually runs on another machine, so none is awaited here.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
         (_, Policy::Supervised | Policy::Disposable) => facts.record,
         _ if facts.record == Some(Record::Ended) => facts.record,

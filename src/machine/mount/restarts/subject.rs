@@ -1,4 +1,8 @@
-//! A container or service that uses the mount: how to end it, how to start it, and what to tell its owner.
+//! A *subject* of the restart loop: a container or service that uses the mount. This module knows how to end it, how to
+//! start it, and what to tell its owner.
+//!
+//! The way depends on who supervises the subject. systemd restarts a service. A plain container is stopped and started
+//! through its engine. A container of Swarm or Kubernetes is only killed, and its supervisor creates a successor.
 
 use super::rules::{Action, Fault, Policy, State};
 use crate::machine::console::shell_word;
@@ -9,36 +13,44 @@ use crate::machine::host::workloads::Workload;
 use serde::{Deserialize, Serialize};
 use std::time::SystemTime;
 
-/// What stays the same over a restart.
+/// Identifies a subject by something that stays the same over a restart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
+    /// A unit of systemd, by its name. This includes a container that the unit creates at each start.
     Unit(String),
-    /// With its id.
+    /// A container that its engine starts again, by its id.
     Container(Engine, String),
+    /// A task of Swarm, by the name of its service.
     SwarmService(String),
-    /// Any other container is replaced by a new container with the same directories of keelfs.
+    /// Any other container, by the directories of keelfs that it has as volumes. Its successor is a new container with
+    /// the same directories.
     Volumes(String),
 }
 
+/// A subject as one check has found it.
 pub struct Subject {
     pub key: Key,
+    /// The name for messages, such as `service backup.service`.
     pub name: String,
     pub state: State,
     pub policy: Policy,
+    /// Whether the subject runs, and is neither paused nor possibly exempt.
     pub may_end: bool,
-    /// `None`: it has no processes.
+    /// `None`: the subject has no processes.
     pub workload: Option<Workload>,
+    /// `None`: the subject is not a container that an engine has listed.
     pub container: Option<Container>,
 }
 
 /// The result of a stop or a kill.
-#[derive(PartialEq, Eq)]
 pub enum Ending {
+    /// The subject has ended, and was not started again.
     Ended,
-    /// With the names of the jobs that had to end too.
+    /// systemd restarts the unit. The jobs with these names had to end too, and are not repeated.
     WithJobs(Vec<String>),
+    /// The container has ended, and was started again.
     Restarted,
-    /// Its owner has stopped it at the same time.
+    /// The owner has stopped the container at the same time, so it must stay down.
     ByOwner,
 }
 
@@ -62,32 +74,52 @@ impl Subject {
         Subject { key, name, state, policy, may_end, workload, container }
     }
 
-    /// Stop or kill it.
+    /// Stops the subject if the action is [`Action::Stop`], and kills it otherwise.
     pub fn end(&self, action: Action) -> ExitResult<Ending> {
-        let kill = || self.workload.iter().try_for_each(Workload::kill).context(|| "cannot send SIGKILL".into());
         match (&self.key, &self.container) {
-            (Key::Unit(unit), _) if self.policy == Policy::Restart => {
-                // systemd stops the units that are bound to a killed service. The kill matters more than they do.
-                let units = abort_dependent_jobs(unit);
-                let verb = if action == Action::Stop { "try-restart" } else { kill().map(|()| "restart")? };
-                let (jobs, others) = units?;
-                units::begin(verb, &Vec::from_iter(others.iter().map(String::as_str)))?;
-                return Ok(Ending::WithJobs(jobs));
-            }
-            (Key::Unit(_), _) => kill()?,
+            (Key::Unit(unit), _) if self.policy == Policy::Restart => return self.restart_unit(unit, action),
+            (Key::Unit(_), _) => self.kill_processes()?,
             (_, Some(container)) if self.policy != Policy::Supervised => return self.end_container(container, action),
-            _ => kill()?,
+            _ => self.kill_processes()?,
         }
         Ok(Ending::Ended)
     }
 
+    fn kill_processes(&self) -> ExitResult {
+        let Some(workload) = &self.workload else { return Ok(()) };
+        workload.kill().context(|| "cannot send SIGKILL".into())
+    }
+
+    /// Has systemd restart a unit, together with the units that depend on it.
+    fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<Ending> {
+        // List the dependents before the kill, upon which systemd stops those that are bound to the unit. The kill
+        // matters more than they do, so an error here is returned only afterwards.
+        let dependents = abort_dependent_jobs(unit);
+        let verb = if action == Action::Stop {
+            "try-restart"
+        } else {
+            self.kill_processes()?;
+            "restart"
+        };
+        let Dependents { aborted_jobs, to_restart } = dependents?;
+        units::begin(verb, &Vec::from_iter(to_restart.iter().map(String::as_str)))?;
+        Ok(Ending::WithJobs(aborted_jobs))
+    }
+
+    /// Ends a container through its engine, and starts it again at once if that is safe.
     fn end_container(&self, container: &Container, action: Action) -> ExitResult<Ending> {
         let begun = SystemTime::now();
-        let own_stops =
-            if action == Action::Stop { container.stop().map(|()| 1)? } else { container.kill().map(|()| 0)? };
+        let is_stop = action == Action::Stop;
+        if is_stop {
+            container.stop()?;
+        } else {
+            container.kill()?;
+        }
+        let own_stops = usize::from(is_stop);
         if container.stops_since(begun) > own_stops {
             return Ok(Ending::ByOwner);
         }
+
         // A named volume stays dead until its last user has ended. So its users start at the next check.
         if container.needs_others || self.policy != Policy::Restart {
             return Ok(Ending::Ended);
@@ -96,13 +128,14 @@ impl Subject {
     }
 
     pub fn start(&self) -> ExitResult {
-        match &self.key {
-            Key::Unit(unit) => units::begin_anew(unit),
-            _ => self.container.iter().try_for_each(Container::start),
+        match (&self.key, &self.container) {
+            (Key::Unit(unit), _) => units::begin_anew(unit),
+            (_, Some(container)) => container.start(),
+            (_, None) => Ok(()),
         }
     }
 
-    /// What follows the name in a sentence.
+    /// What is wrong with the subject, as the words that follow its name in a sentence.
     pub fn trouble(&self) -> &'static str {
         match self.state {
             State::Faulty(Fault::Loss(harm)) => harm.describe(),
@@ -113,8 +146,9 @@ impl Subject {
         }
     }
 
+    /// The line for `keelfs status`: what is wrong, and after a semicolon what to do.
     pub fn problem(&self, action: Action) -> String {
-        let is_under_way = action > Action::Report || self.state == State::Changing;
+        let is_under_way = action.starts_or_ends() || self.state == State::Changing;
         let preface = if is_under_way { "a restart is under way. If this lasts, " } else { "" };
         format!("{} {}; {preface}{}", self.name, self.trouble(), self.advice())
     }
@@ -148,19 +182,28 @@ impl Subject {
     }
 }
 
-/// systemd would pass a restart of this unit on to them. Returns their names, and those of the units to restart.
-fn abort_dependent_jobs(name: &str) -> ExitResult<(Vec<String>, Vec<String>)> {
-    let (mut jobs, mut others) = (Vec::new(), Vec::new());
+/// The running units that a restart affects, by name.
+struct Dependents {
+    aborted_jobs: Vec<String>,
+    /// All others, including the restarted unit itself.
+    to_restart: Vec<String>,
+}
+
+/// Aborts the running jobs that depend on this unit, because systemd would pass a restart on to them, and so repeat
+/// their work. A job that a daemon needs is restarted anyway.
+fn abort_dependent_jobs(name: &str) -> ExitResult<Dependents> {
+    let mut aborted_jobs = Vec::new();
+    let mut to_restart = Vec::new();
     for unit in units::running_with_dependents(vec![name.into()])? {
         if unit.is_unfinished_job() && !units::is_needed_by_daemon(&unit)? {
             tracing::warn!("killing the job {}, because the restart of {name} would repeat it", unit.name);
             units::abort(&unit.name)?;
-            jobs.push(unit.name);
+            aborted_jobs.push(unit.name);
         } else {
-            others.push(unit.name);
+            to_restart.push(unit.name);
         }
     }
-    Ok((jobs, others))
+    Ok(Dependents { aborted_jobs, to_restart })
 }
 
 fn policy_of(container: &Container) -> Policy {

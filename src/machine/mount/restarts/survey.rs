@@ -1,5 +1,14 @@
-//! Finds the users of a mount, and their states. The kernel says what runs and what it sees; the engines and systemd
-//! say why the rest does not run. Nothing here sends a request to a live mount.
+//! Finds the subjects of a mount, the containers and services that use it, and the state of each.
+//!
+//! No single source knows them all, so there are four steps:
+//!
+//! 1. The kernel shows the workloads that run, and which mounts they see. For example, a container is faulty if its
+//!    table of mounts has the device of a dead mount.
+//! 2. The engines say why their other containers do not run.
+//! 3. systemd says the same about units.
+//! 4. A subject that has a history, but was not found so far, is missing.
+//!
+//! Nothing here sends a request to a live mount.
 
 use super::memory::Records;
 use super::rules::{Fault, Policy, Record, State};
@@ -9,42 +18,57 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::engines::{Container, Engine};
 use crate::machine::host::fstab::FstabLine;
 use crate::machine::host::mount_table::{Device, LocalView, Table};
+use crate::machine::host::units::{self, Unit};
 use crate::machine::host::workloads::{self, Workload};
-use crate::machine::host::{containers, manager, swarm, units};
+use crate::machine::host::{containers, manager, swarm};
 use crate::machine::mount::dead_mounts::Search;
 use crate::proxy::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// After this time, Docker too counts a start as successful.
-const YOUTH: Duration = Duration::from_secs(10);
+/// How long a subject must run to count as working. After this time, Docker too counts a start as successful.
+const STABLE_TIME: Duration = Duration::from_secs(10);
 /// A successor may run on another machine, where this mount cannot see it. So its absence is reported only for so long.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(60 * 60);
-/// Those of a success, SIGINT, SIGKILL and SIGTERM.
+/// The exit codes after an ordinary stop: those of a success, SIGINT, SIGKILL and SIGTERM.
 const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];
 
+/// Finds the subjects for one check. The fields are what the loop knows about its mount.
 pub struct Survey<'a> {
+    /// The mount point, and the device of the live mount.
     pub path: &'a Path,
     pub device: Device,
-    /// Those of all mounts that were at this path, including the live one.
+    /// The devices of all mounts that were at this path, including the live one.
     pub devices: BTreeSet<Device>,
+    /// The lines of fstab that bind a directory of this mount elsewhere.
     pub binds: &'a [FstabLine],
     /// From when on a new container gets the live mount, as time since the boot.
     pub repaired: Duration,
+    /// The mount is new, or has just had an outage.
     pub is_settling: bool,
+    /// The workloads with a process that the mount has fenced, and what each has lost.
     pub fenced: BTreeMap<Workload, Harm>,
+    /// Asks the cluster whether an inode has been deleted.
     pub is_deleted: &'a dyn Fn(Ino) -> bool,
     pub records: &'a Records,
-    /// The containers that keelfs has ended and not yet started, each with its name and the time.
-    pub owed: &'a BTreeMap<Key, (String, Instant)>,
+    /// The containers that keelfs has ended and not yet started.
+    pub owed: &'a BTreeMap<Key, PendingStart>,
+}
+
+/// A container that keelfs has ended, and must start again.
+pub struct PendingStart {
+    pub name: String,
+    pub ended: Instant,
 }
 
 /// What the engines have answered.
 #[derive(Default)]
 struct Inventory {
+    /// The engines that run, and have answered.
     engines: Vec<Engine>,
     containers: Vec<Container>,
+    /// Why an engine has not answered.
     failure: Option<ExitError>,
 }
 
@@ -66,73 +90,85 @@ impl Inventory {
 }
 
 impl Survey<'_> {
-    /// Also returns why some subjects may be missing.
+    /// Returns all subjects, and why some may be missing, if an engine or systemd has not answered.
     pub fn subjects(&self) -> (Vec<Subject>, Option<ExitError>) {
-        // In this order, so that the engines know each of their workloads.
+        // The workloads are listed first, so that the engines know each of them.
         let workloads = Workload::all();
         let inventory = Inventory::take();
+
         let mut search = Search::for_devices(self.devices.clone(), self.device);
         let mut subjects = Vec::new();
-        subjects.extend(workloads.iter().filter_map(|workload| self.running(workload, &inventory, &mut search)));
+        for workload in &workloads {
+            subjects.extend(self.running(workload, &inventory, &mut search));
+        }
+
         let runs = |id: &str| workloads.iter().any(|workload| workload.container_id() == Some(id));
         let others = inventory.containers.iter().filter(|container| !runs(&container.id));
         subjects.extend(others.filter_map(|container| self.not_running(container)));
+
         let failure_of_units = self.add_units(&mut subjects).err();
-        for (key, record) in self.records {
-            if subjects.iter().all(|subject| subject.key != *key) {
-                let state = self.state_of_missing(key, *record, &inventory, failure_of_units.is_none());
-                let Some(state) = state else { continue };
-                let mut subject = Subject::new(key.clone(), state, None, None);
-                if let Some((name, _)) = self.owed.get(key) {
-                    subject.name = format!("the deleted container {name}");
-                }
-                subjects.push(subject);
-            }
-        }
+        let are_units_known = failure_of_units.is_none();
+        self.add_missing(&mut subjects, &inventory, are_units_known);
         (subjects, inventory.failure.or(failure_of_units))
     }
 
-    /// `None`: it does not use the mount.
+    /// The subject for a workload that has processes. `None`: it does not use the mount, or its state is not clear yet.
     fn running(&self, workload: &Workload, inventory: &Inventory, search: &mut Search) -> Option<Subject> {
-        let (pid, began) = (workload.main_process()?, workload.began()?);
+        let pid = workload.main_process()?;
+        let began = workload.began()?;
         let table = workloads::table_of(pid);
-        let mounts = table.0.iter().filter(|mount| mount.is_ours() && self.devices.contains(&mount.device));
-        let volumes: BTreeSet<_> = mounts.map(|mount| mount.root.to_string_lossy()).collect();
-        let volumes = Vec::from_iter(volumes).join(", ");
+        let volumes = self.volumes_in(&table);
         let container = inventory.containers.iter().find(|container| workload.container_id() == Some(&container.id));
-        let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
-        let providers: Vec<_> = inventory.containers.iter().filter(is_provider).collect();
         let key = self.key_of(workload, container).unwrap_or(Key::Volumes(volumes.clone()));
 
-        let is_stranded = container.is_some_and(|own| providers.iter().any(|provider| own.is_left_by(provider)));
-        let fault = self.fault_of(workload, &key, &table, search).or(is_stranded.then_some(Fault::Namespace));
+        // A container also depends on the mount if it shares a namespace of a user of the mount, its provider.
+        let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
+        let providers: Vec<_> = inventory.containers.iter().filter(is_provider).collect();
+        let has_old_namespace = container.is_some_and(|own| providers.iter().any(|provider| own.is_left_by(provider)));
+        let may_use_mount = !volumes.is_empty() || !providers.is_empty() || workload.unit().is_some();
+
+        let fault = self.fault_of(workload, &key, &table, search).or(has_old_namespace.then_some(Fault::Namespace));
         let state = match fault {
-            None if volumes.is_empty() && providers.is_empty() && workload.unit().is_none() => return None,
+            None if !may_use_mount => return None,
             _ if container.is_some_and(|container| !container.runs()) => State::Changing,
             Some(fault) => State::Faulty(fault),
             None if workload.is_paused() => return None,
-            None if workloads::volume_inodes(pid, self.device).into_iter().any(self.is_deleted) => {
-                State::Faulty(Fault::DeletedVolume)
-            }
-            None if since_boot() >= began + YOUTH => State::Works,
-            // While a container starts, it still has the mounts of the host.
+            None if self.has_deleted_volume(pid) => State::Faulty(Fault::DeletedVolume),
+            None if since_boot() >= began + STABLE_TIME => State::Works,
+            // While a container starts, it still has the mounts of the host, which would pass for its volumes.
             None if matches!(key, Key::Volumes(_)) && !self.records.contains_key(&key) => return None,
             None => State::Young,
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
-        // Only its engine knows whether a container is exempt.
+
+        // Only its engine knows whether a container is exempt. So one whose engine has not answered is never ended.
+        let is_unlisted_container = container.is_none() && workload.unit().is_none();
         let lacks_answer = inventory.failure.is_some() || matches!(subject.key, Key::Container(..));
-        subject.may_end &= container.is_some() || workload.unit().is_some() || !lacks_answer;
+        if is_unlisted_container && lacks_answer {
+            subject.may_end = false;
+        }
         Some(subject)
     }
 
-    /// `None`: only its volumes outlast a restart.
+    /// The directories of the live mount and its predecessors that this table has, sorted and separated by commas.
+    fn volumes_in(&self, table: &Table) -> String {
+        let Table(entries) = table;
+        let mounts = entries.iter().filter(|mount| mount.is_ours() && self.devices.contains(&mount.device));
+        let directories: BTreeSet<_> = mounts.map(|mount| mount.root.to_string_lossy()).collect();
+        Vec::from_iter(directories).join(", ")
+    }
+
+    fn has_deleted_volume(&self, pid: u32) -> bool {
+        workloads::volume_inodes(pid, self.device).into_iter().any(self.is_deleted)
+    }
+
+    /// The key of a running workload. `None`: only its volumes stay the same over a restart.
     fn key_of(&self, workload: &Workload, container: Option<&Container>) -> Option<Key> {
         let is_own = |key: &&Key| matches!(key, Key::Container(_, id) if workload.container_id() == Some(id));
         match (container, workload.unit()) {
-            (Some(container), _) => key_of(container),
+            (Some(container), _) => key_of_container(container),
             (None, Some(unit)) => Some(Key::Unit(unit.into())),
-            // With `live-restore`, containers outlive Docker.
+            // No engine has listed the container. With `live-restore`, containers outlive Docker.
             (None, None) if manager::has_systemd() && workload.is_of_docker() => {
                 Some(Key::Container(Engine::Docker, workload.container_id()?.into()))
             }
@@ -140,48 +176,63 @@ impl Survey<'_> {
         }
     }
 
+    /// What a running workload has lost, or wrongly sees in place of the live mount. `table` has its mounts.
     fn fault_of(&self, workload: &Workload, key: &Key, table: &Table, search: &mut Search) -> Option<Fault> {
         if let Some(harm) = self.fenced.get(workload) {
             return Some(Fault::Loss(*harm));
         }
+
+        // A volume of a directory above the mount point never shows the mount, unless the bind is recursive. So that is
+        // a fault only for a workload that is older than the mount.
         let is_older = workload.began()? <= self.repaired;
-        let local_view = table.local_view(self.device);
-        // Without recursion, a bind of a directory above the mount never shows the mount.
-        let is_blind = local_view == Some(LocalView::Inside) || (local_view.is_some() && is_older);
-        let has_wrong_volume = is_blind || search.has_dead_volume(workload.main_process()?);
-        // The files of all processes take long to read.
+        let sees_local_directory = match table.local_view(self.device) {
+            Some(LocalView::Inside) => true,
+            Some(LocalView::Above) => is_older,
+            None => false,
+        };
+        let has_wrong_volume = sees_local_directory || search.has_dead_volume(workload.main_process()?);
+
+        // Find the processes that hold a dead mount. Their files take long to read, so this needs a suspicion.
         let is_suspect = has_wrong_volume || self.is_settling || self.records.get(key) == Some(&Record::Awaited);
-        let mut hit = if is_suspect { workload.processes() } else { Vec::new() };
-        hit.retain(|pid| search.is_hit(*pid));
-        if !has_wrong_volume && hit.is_empty() {
+        let mut affected = if is_suspect { workload.processes() } else { Vec::new() };
+        affected.retain(|pid| search.is_hit(*pid));
+
+        if !has_wrong_volume && affected.is_empty() {
             None
         } else if !is_older {
             Some(Fault::LastingVolume)
-        } else if hit.iter().any(|pid| search.has_dead_open_file(*pid)) {
+        } else if affected.iter().any(|pid| search.has_dead_open_file(*pid)) {
             Some(Fault::Loss(Harm::DeadMount))
         } else {
             Some(Fault::Volume)
         }
     }
 
-    /// The sources matter if the last mount was of a release that kept no records.
+    /// Whether a container uses the mount: it has a history, or it has been started with a source in the mount. The
+    /// sources matter if the last mount was of a release that kept no histories.
     fn is_user(&self, container: &Container) -> bool {
+        let has_history = key_of_container(container).is_some_and(|key| self.records.contains_key(&key));
         let mut points = self.binds.iter().map(|bind| &*bind.target).chain([self.path]);
-        key_of(container).is_some_and(|key| self.records.contains_key(&key))
-            || (container.status != "created" && points.any(|point| container.has_source_in(point)))
+        has_history || (container.status != "created" && points.any(|point| container.has_source_in(point)))
     }
 
+    /// The subject for a container that has no workload. `None`: it does not use the mount, or is not one that its
+    /// engine starts again.
     fn not_running(&self, container: &Container) -> Option<Subject> {
-        let key = key_of(container).filter(|key| matches!(key, Key::Container(..)) && self.is_user(container))?;
+        let key = key_of_container(container)?;
+        if !matches!(key, Key::Container(..)) || !self.is_user(container) {
+            return None;
+        }
+
         let record = self.records.get(&key).copied();
         let has_booted = record == Some(Record::BeforeBoot);
         let state = match &*container.status {
             // Without cgroup v2, or if it contains a node or a mount, a running container is no workload.
             "running" | "paused" => State::Unknown,
-            // A job that repeats.
+            // A job that its restart policy repeats after each success.
             "restarting" if container.exit_code == 0 => State::Works,
             "restarting" | "stopping" | "removing" => State::Changing,
-            // The last stop may have been that of keelfs.
+            // The last stop may have been that of keelfs, so it does not show that the owner wants the container down.
             _ if record == Some(Record::GivenUp) => State::Crashed,
             _ if record == Some(Record::Awaited) && container.has_missed_restart => State::NotStarted,
             _ if container.may_have_lacked_volume && !container.is_stopped_by_user => State::NotStarted,
@@ -195,58 +246,106 @@ impl Survey<'_> {
         Some(Subject::new(key, state, None, Some(container.clone())))
     }
 
-    /// Add the units that do not run, in place of the processes that they have left.
+    /// Sets the policy of the units among the subjects, and adds the units that do not run. Such a unit replaces the
+    /// subject for any processes that it has left.
     fn add_units(&self, subjects: &mut Vec<Subject>) -> ExitResult {
         if !manager::has_systemd() {
             return Ok(());
         }
-        let mut names = BTreeSet::from_iter(containers::units());
-        for bind in self.binds {
-            names.insert(manager::mount_unit(&bind.target)?);
-        }
-        let keys = self.records.keys().chain(subjects.iter().map(|subject| &subject.key));
-        names.extend(keys.filter_map(|key| if let Key::Unit(name) = key { Some(name.clone()) } else { None }));
+        let names = self.unit_names(subjects)?;
         let has_any_failed = units::has_any_failed();
-        for unit in units::show(&Vec::from_iter(names))? {
+        for unit in units::show(&names)? {
             let key = Key::Unit(unit.name.clone());
-            // If a unit that it requires has failed, a job is inactive and has not begun.
-            let policy =
-                if unit.is_unfinished_job() && unit.state != "inactive" { Policy::Never } else { Policy::Restart };
-            subjects.iter_mut().filter(|subject| subject.key == key).for_each(|subject| subject.policy = policy);
-            let may_have_failed = has_any_failed || self.is_settling || self.records.contains_key(&key);
-            let is_given_up = self.records.get(&key) == Some(&Record::GivenUp);
-            let failed = || units::failed_with_required(&unit.name);
-            let state = match &*unit.state {
-                _ if unit.runs() && subjects.iter().any(|subject| subject.key == key) => continue,
-                "activating" if unit.repeats_after_success => State::Works,
-                "activating" | "deactivating" => State::Changing,
-                "failed" if is_given_up => State::Failed,
-                "inactive" if is_given_up && failed()?.is_empty() => State::Reset,
-                "failed" | "inactive" if may_have_failed && units::is_down_against_orders(&unit)? => State::Failed,
-                _ => State::Stopped,
-            };
-            let repeats_job = state == State::Failed && unit.is_job && failed()?.iter().any(|other| other.is_job);
-            let policy = if repeats_job { Policy::Never } else { policy };
+            // An inactive job may be started: if a unit that it requires has failed, the job has not begun.
+            let is_begun_job = unit.is_unfinished_job() && unit.state != "inactive";
+            let mut policy = if is_begun_job { Policy::Never } else { Policy::Restart };
+            for subject in subjects.iter_mut().filter(|subject| subject.key == key) {
+                subject.policy = policy;
+            }
+            if unit.runs() && subjects.iter().any(|subject| subject.key == key) {
+                continue;
+            }
+
+            let state = self.state_of_unit(&unit, &key, has_any_failed)?;
+            // The start of a failed job must not repeat a job that has failed, be it this one or a required one.
+            if state == State::Failed && unit.is_job {
+                let failed = units::failed_with_required(&unit.name)?;
+                if failed.iter().any(|other| other.is_job) {
+                    policy = Policy::Never;
+                }
+            }
             subjects.retain(|subject| subject.key != key);
             subjects.push(Subject { policy, ..Subject::new(key, state, None, None) });
         }
         Ok(())
     }
 
-    /// `None`: forget it.
-    fn state_of_missing(&self, key: &Key, record: Record, inventory: &Inventory, has_units: bool) -> Option<State> {
+    /// The units to examine: the listed ones, those of the bind mounts, and those with a history or a subject.
+    fn unit_names(&self, subjects: &[Subject]) -> ExitResult<Vec<String>> {
+        let mut names = BTreeSet::from_iter(containers::units());
+        for bind in self.binds {
+            names.insert(manager::mount_unit(&bind.target)?);
+        }
+        for key in self.records.keys().chain(subjects.iter().map(|subject| &subject.key)) {
+            if let Key::Unit(name) = key {
+                names.insert(name.clone());
+            }
+        }
+        Ok(Vec::from_iter(names))
+    }
+
+    /// The state of a unit that is not a running subject. `has_any_failed`: some unit of the machine has failed.
+    fn state_of_unit(&self, unit: &Unit, key: &Key, has_any_failed: bool) -> ExitResult<State> {
+        // The journal is asked only if there is a sign of a failure.
+        let may_have_failed = has_any_failed || self.is_settling || self.records.contains_key(key);
+        let is_given_up = self.records.get(key) == Some(&Record::GivenUp);
+        Ok(match &*unit.state {
+            "activating" if unit.repeats_after_success => State::Works,
+            "activating" | "deactivating" => State::Changing,
+            "failed" if is_given_up => State::Failed,
+            "inactive" if is_given_up && units::failed_with_required(&unit.name)?.is_empty() => State::Reset,
+            "failed" | "inactive" if may_have_failed && units::is_down_against_orders(unit)? => State::Failed,
+            _ => State::Stopped,
+        })
+    }
+
+    /// Adds the subjects that have a history, but were not found. `are_units_known`: systemd has answered.
+    fn add_missing(&self, subjects: &mut Vec<Subject>, inventory: &Inventory, are_units_known: bool) {
+        for (key, record) in self.records {
+            if subjects.iter().any(|subject| subject.key == *key) {
+                continue;
+            }
+            let Some(state) = self.state_of_missing(key, *record, inventory, are_units_known) else { continue };
+            let mut subject = Subject::new(key.clone(), state, None, None);
+            if let Some(PendingStart { name, .. }) = self.owed.get(key) {
+                subject.name = format!("the deleted container {name}");
+            }
+            subjects.push(subject);
+        }
+    }
+
+    /// The state of a subject that was not found. `None`: forget the subject.
+    fn state_of_missing(
+        &self,
+        key: &Key,
+        record: Record,
+        inventory: &Inventory,
+        are_units_known: bool,
+    ) -> Option<State> {
         let is_recent = since_boot().saturating_sub(self.repaired) < SUCCESSOR_TIME;
         match key {
-            Key::Unit(_) => (!has_units).then_some(State::Unknown),
+            Key::Unit(_) => (!are_units_known).then_some(State::Unknown),
             Key::Container(engine, _) if !inventory.engines.contains(engine) => Some(State::Unknown),
-            // It is paused, or has started or ended during this survey.
+            // The container is paused, or has started or ended during this check.
             Key::Container(_, id) if inventory.containers.iter().any(|known| known.id == *id) => Some(State::Unknown),
-            // An unknown supervisor may have deleted it because keelfs ended it.
+            // The container was deleted. If keelfs has ended it, an unknown supervisor may have done that, and should
+            // create a successor with the same name.
             Key::Container(..) => {
-                let (name, ended) = self.owed.get(key)?;
+                let PendingStart { name, ended } = self.owed.get(key)?;
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
                 (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(State::Crashed)
             }
+            // A container of another supervisor may end at any time. It is missed only after a failure of the mount.
             _ if record == Record::Runs => None,
             Key::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(State::Unknown),
             Key::SwarmService(service) => swarm::lacks_tasks(service).unwrap_or(is_recent).then_some(State::Crashed),
@@ -255,7 +354,8 @@ impl Survey<'_> {
     }
 }
 
-fn key_of(container: &Container) -> Option<Key> {
+/// The key of a container that an engine has listed. `None`: only its volumes stay the same over a restart.
+fn key_of_container(container: &Container) -> Option<Key> {
     match container {
         Container { unit: Some(unit), .. } => Some(Key::Unit(unit.clone())),
         Container { swarm_service: Some(service), .. } => Some(Key::SwarmService(service.clone())),

@@ -1,4 +1,7 @@
-//! What the loop asks of its mount, and what it tells the mount.
+//! The restart loop's access to its mount.
+//!
+//! The loop runs in a thread of its own, because it waits for engines and systemd. From there it asks the mount's proxy
+//! about the cluster, and leaves its [`Findings`] for the task that reports them to the cluster.
 
 use super::rules::{Action, Fault, State};
 use super::subject::Subject;
@@ -22,38 +25,44 @@ use tokio::runtime::Handle;
 /// What the loop has to tell the cluster.
 #[derive(Default)]
 pub struct Findings {
-    /// Each says what is wrong now, and after a semicolon what to do.
+    /// The present problems. Each text says what is wrong, and after a semicolon what to do.
     pub problems: Vec<String>,
-    /// The reader removes these.
+    /// The subjects that the loop has ended for a restart. The reader removes them.
     pub restarted: Vec<HitProgram>,
 }
 
+/// The mount that this process serves.
 pub struct Watched {
     pub path: PathBuf,
     pub device: Device,
-    /// The mount option.
+    /// Whether the mount has the option `restart`.
     pub restart: bool,
     pub proxy: Proxy,
     pub runtime: Handle,
     pub fences: Fences,
-    /// Gone when the mount has ended.
+    /// The findings are dropped when the mount has ended, which ends the loop.
     pub findings: Weak<Mutex<Findings>>,
 }
 
 impl Watched {
+    /// The workloads with a process that the mount has fenced, and what each has lost.
     pub fn fenced(&self) -> BTreeMap<Workload, Harm> {
         let processes = self.fences.processes().into_iter();
         processes.filter_map(|process| Some((Workload::of_process(process.pid)?, process.program.harm))).collect()
     }
 
+    /// Whether the cluster answers a query in time.
     pub fn has_majority(&self) -> bool {
         let tree = Client::new(self.proxy.clone(), MAJORITY_TIMEOUT);
-        let answer = async move { tokio::time::timeout(MAJORITY_TIMEOUT, tree.ask(ask::resolve(b"/"))).await };
-        // In a task, because the runtime may end meanwhile.
-        matches!(self.runtime.block_on(self.runtime.spawn(answer)), Ok(Ok(Ok(_))))
+        let answers = async move {
+            let answer = tokio::time::timeout(MAJORITY_TIMEOUT, tree.ask(ask::resolve(b"/"))).await;
+            matches!(answer, Ok(Ok(_)))
+        };
+        // The query runs in a task, because the runtime may end meanwhile.
+        self.runtime.block_on(self.runtime.spawn(answers)).unwrap_or(false)
     }
 
-    /// `false` if the cluster has not answered by the deadline.
+    /// Whether an inode has no name any more. `false` if the cluster has not answered by the deadline.
     pub fn is_deleted(&self, ino: Ino, deadline: Instant) -> bool {
         let proxy = self.proxy.clone();
         let is_gone = |answer| match answer {
@@ -61,21 +70,25 @@ impl Watched {
             other => matches!(other, Err(Failure::Refused(Refusal::NoSuchInode))),
         };
         let query = Query::Attributes { ino };
-        // The first query neither recalls a delegation nor keeps a lease alive, but may miss a new directory.
+        // The first query neither recalls a delegation nor keeps a lease alive. But it may miss a new directory, so a
+        // second one must confirm a deletion.
         let answer = async move {
             is_gone(proxy.sibling().peek(query.clone(), deadline).await) && is_gone(proxy.query(query, deadline).await)
         };
         self.runtime.block_on(self.runtime.spawn(answer)).unwrap_or(false)
     }
 
+    /// Whether this mount, and not an earlier or a later one, is at this path.
     pub fn is_mounted_at(&self, path: &Path) -> bool {
         mounted_at(path).is_some_and(|mount| mount.device_numbers() == Some(self.device))
     }
 
+    /// The lines of fstab that bind a directory of this mount elsewhere.
     pub fn binds(&self) -> Vec<FstabLine> {
         mounts::of_fstab().into_iter().filter(|line| line.is_bind() && line.source.starts_with(&self.path)).collect()
     }
 
+    /// Logs that the loop has ended a subject. If a loss or a dead mount was the cause, the cluster is told too.
     pub fn note_restart(&self, subject: &Subject, action: Action) {
         let verb = if action == Action::Kill { "killed" } else { "stopped" };
         tracing::warn!("{verb} {} for a restart: it {}", subject.name, subject.trouble());
@@ -84,10 +97,11 @@ impl Watched {
             State::Faulty(Fault::Volume) => Harm::DeadMount,
             _ => return,
         };
-        self.tell(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));
+        self.update_findings(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));
     }
 
-    pub fn tell(&self, change: impl FnOnce(&mut Findings)) {
+    /// Changes the findings, unless the mount has ended.
+    pub fn update_findings(&self, change: impl FnOnce(&mut Findings)) {
         if let Some(findings) = self.findings.upgrade() {
             change(&mut findings.lock());
         }
