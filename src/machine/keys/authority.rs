@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 /// The subdirectory that has the issued certificates, as `NAME/ID.pem`.
 const INVITED: &str = "invited";
-/// The name of a [`Draft`] until it is complete.
+/// The name of a [`StagingDirectory`] until it is complete.
 const STAGING_NAME: &str = ".keelfs-draft";
 
 /// The directory of a CA. It need not exist.
@@ -80,22 +80,22 @@ pub fn entries(directory: &Path) -> ExitResult<Vec<PathBuf>> {
 
 /// A private directory that is filled beside its target path, and then renamed. So it appears there complete, or not at
 /// all. If it is dropped before that, it is deleted.
-pub struct Draft {
+pub struct StagingDirectory {
     directory: TempDir,
     target: PathBuf,
 }
 
-impl Draft {
+impl StagingDirectory {
     /// Creates an empty directory beside `target`. Its name is always the same, so that this deletes the directory of a
     /// process that was killed, which may contain a private key. So the caller must keep other processes out.
-    pub fn of(target: &Path) -> ExitResult<Draft> {
+    pub fn of(target: &Path) -> ExitResult<StagingDirectory> {
         let parent = target.parent().unwrap_or(target);
         // If the old directory stays, the creation below fails.
         let _ = fs::remove_dir_all(parent.join(STAGING_NAME));
         let mut builder = tempfile::Builder::new();
         builder.prefix(STAGING_NAME).rand_bytes(0).permissions(Permissions::from_mode(0o700));
         let directory = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
-        Ok(Draft {
+        Ok(StagingDirectory {
             directory: directory.context(|| format!("cannot write to {}", parent.display()))?,
             target: target.into(),
         })

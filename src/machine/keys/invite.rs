@@ -1,6 +1,6 @@
 //! Issues the certificate for a new machine, and records it in the CA's directory and in the cluster's ledger.
 
-use super::authority::{Authority, Draft};
+use super::authority::{Authority, StagingDirectory};
 use super::invitation::Invitation;
 use super::registry::Registry;
 use crate::durable;
@@ -30,7 +30,7 @@ pub async fn create(
     // the reader of its output.
     let directory = authority.directory();
     let lock = durable::lock(directory).context(|| format!("cannot use {}", directory.display()))?;
-    let staged = Draft::of(&directory.join("keys"))?;
+    let staged = StagingDirectory::of(&directory.join("keys"))?;
     let name = name.unwrap_or_else(|| authority.unused_name(&registry.ledger));
     let certificate = authority.issue(&name, role, limit, staged.path())?;
     let mut invitation = Invitation::new(cluster, nodes, staged.path())?;

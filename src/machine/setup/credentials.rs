@@ -7,7 +7,7 @@
 use super::machine::Machine;
 use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::keys::authority::Draft;
+use crate::machine::keys::authority::StagingDirectory;
 use crate::machine::keys::invitation::Invitation;
 use crate::machine::process::children::reload_all;
 use crate::net::Keys;
@@ -83,8 +83,8 @@ impl<'a> ChosenKeys<'a> {
 }
 
 /// Writes the certificate of an invitation beside the machine's certificate directory.
-fn stage(machine: &Machine, invitation: &Invitation) -> ExitResult<Draft> {
-    let staged = Draft::of(&machine.keys)?;
+fn stage(machine: &Machine, invitation: &Invitation) -> ExitResult<StagingDirectory> {
+    let staged = StagingDirectory::of(&machine.keys)?;
     invitation.write_keys(staged.path())?;
     Ok(staged)
 }

@@ -8,14 +8,14 @@
 
 use super::client;
 use super::credentials::ChosenKeys;
+use super::join_plan::JoinPlan;
 use super::machine::{Choices, Machine};
-use super::seat::Seat;
 use crate::client::look_up;
 use crate::durable;
 use crate::log::{DirectoryLock, StorageError};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::keys::authority::{Authority, Draft, entries};
+use crate::machine::keys::authority::{Authority, StagingDirectory, entries};
 use crate::machine::keys::invitation::Invitation;
 use crate::machine::mount::points::{self, Found, Unmount};
 use crate::machine::remote::Remote;
@@ -64,12 +64,12 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
 
     if !has_authority {
-        let staged = Draft::of(authority.directory())?;
+        let staged = StagingDirectory::of(authority.directory())?;
         create_authority(staged.path())?;
         staged.install()?;
     }
     if !machine.has_keys()? {
-        let staged = Draft::of(&machine.keys)?;
+        let staged = StagingDirectory::of(&machine.keys)?;
         authority.issue("key-1", Role::Node, None, staged.path())?;
         staged.install()?;
     }
@@ -129,10 +129,10 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
 
     DataDirectory::undo_interrupted_init(&machine.data)?;
     let address = machine.address(choices.address.clone())?;
-    let seat = Seat::find(&remote, address, choices.replace.as_deref(), invitation.witness).await?;
+    let plan = JoinPlan::prepare(&remote, address, choices.replace.as_deref(), invitation.witness).await?;
     credentials.install(machine)?;
     machine.save()?;
-    seat.take(&remote, machine).await
+    plan.carry_out(&remote, machine).await
 }
 
 /// Replace this machine's node with a new one. Its data may be damaged or missing.
@@ -172,7 +172,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     let old_address = || old.as_ref()?.address().cloned();
     let address = machine.address(choices.address.clone().or_else(old_address))?;
     let is_witness = invitation.map_or(witness::is_marked(&machine.data), |invitation| invitation.witness);
-    let seat = Seat::find(&remote, address, choices.replace.as_deref(), is_witness).await?;
+    let plan = JoinPlan::prepare(&remote, address, choices.replace.as_deref(), is_witness).await?;
 
     // All checks have passed.
     if has_data {
@@ -191,7 +191,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     }
     credentials.install(machine)?;
     machine.save()?;
-    seat.take(&remote, machine).await
+    plan.carry_out(&remote, machine).await
 }
 
 /// Fails unless the node is a witness, because an invitation cannot change the kind of a node that exists.

@@ -11,9 +11,9 @@
 mod client;
 mod credentials;
 mod enroll;
+mod join_plan;
 pub mod machine;
 mod progress;
-mod seat;
 mod start;
 
 use crate::fuse::table::mounted_at;

@@ -15,7 +15,7 @@ use crate::raft::{MemberChange, NodeKind, TargetRole};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
 
 /// How the new node becomes a member.
-pub enum Seat {
+pub enum JoinPlan {
     /// `member add`, or an interrupted setup, has added the node already.
     Reserved(NodeId),
     /// A member must be added.
@@ -30,14 +30,14 @@ pub enum Seat {
     },
 }
 
-impl Seat {
+impl JoinPlan {
     /// Makes the plan, and changes nothing. `replace`: the node that the user has named for replacement.
-    pub async fn find(
+    pub async fn prepare(
         remote: &Remote,
         address: NodeAddress,
         replace: Option<&str>,
         is_witness: bool,
-    ) -> ExitResult<Seat> {
+    ) -> ExitResult<JoinPlan> {
         let roster = remote.roster().await?;
         let witnesses = remote.witnesses(&roster).await?;
         let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
@@ -45,7 +45,7 @@ impl Seat {
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
             let has_never_started = entry.incarnation.is_none();
             if has_never_started && witnesses.contains(&node) == is_witness {
-                return Ok(Seat::Reserved(node));
+                return Ok(JoinPlan::Reserved(node));
             }
             if entry.voter {
                 replaces = replaces.or(Some(node));
@@ -87,14 +87,14 @@ impl Seat {
         } else {
             None
         };
-        Ok(Seat::New { address, replaces, abandoned, kind })
+        Ok(JoinPlan::New { address, replaces, abandoned, kind })
     }
 
     /// Add the member, and create its data directory.
-    pub async fn take(self, remote: &Remote, machine: &Machine) -> ExitResult {
+    pub async fn carry_out(self, remote: &Remote, machine: &Machine) -> ExitResult {
         match self {
-            Seat::Reserved(node) => init_reserved(remote, &machine.data, node).await,
-            Seat::New { address, replaces, abandoned, kind } => {
+            JoinPlan::Reserved(node) => init_reserved(remote, &machine.data, node).await,
+            JoinPlan::New { address, replaces, abandoned, kind } => {
                 if let Some(node) = abandoned {
                     change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await?;
                 }
