@@ -151,7 +151,7 @@ fn prepare_mount(path: &Path) -> ExitResult {
 }
 
 /// A process that was just started and is being watched.
-struct Starting {
+struct StartedProcess {
     name: String,
     child: Child,
     log: PathBuf,
@@ -225,7 +225,7 @@ fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
     mount_server(cluster, path).is_some() && points::found(path) == Found::Ours
 }
 
-fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<Starting> {
+fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<StartedProcess> {
     let data = cluster.data(node.id);
     let mut argv: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
     argv.push(data.as_os_str());
@@ -249,7 +249,7 @@ fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<Starting> {
     Ok(started)
 }
 
-fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResult<Starting> {
+fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResult<StartedProcess> {
     check_mount_point(cluster, path)?;
     prepare_mount(path)?;
     let others = cluster.config.nodes.iter().filter(|other| other.id != node.id);
@@ -263,13 +263,13 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResu
         log: Some(log.clone()),
     };
     let log_from = length(&log);
-    Ok(Starting { name: format!("the mount at {}", path.display()), child: mount.start()?, log, log_from })
+    Ok(StartedProcess { name: format!("the mount at {}", path.display()), child: mount.start()?, log, log_from })
 }
 
-fn spawn(name: String, argv: Vec<&OsStr>, log: PathBuf) -> ExitResult<Starting> {
+fn spawn(name: String, argv: Vec<&OsStr>, log: PathBuf) -> ExitResult<StartedProcess> {
     let log_from = length(&log);
     let child = children::Detached { argv, log: Some(&log) }.start()?;
-    Ok(Starting { name, child, log, log_from })
+    Ok(StartedProcess { name, child, log, log_from })
 }
 
 fn length(log: &Path) -> u64 {
@@ -280,7 +280,7 @@ fn length(log: &Path) -> u64 {
 /// the deadline.
 fn wait_for(
     cluster: &ClusterDir,
-    starting: &mut [Starting],
+    starting: &mut [StartedProcess],
     deadline: Instant,
     unready: impl Fn(&[NodeReport]) -> Vec<String>,
 ) -> ExitResult {
@@ -334,8 +334,8 @@ fn have_majority(reports: &[NodeReport]) -> bool {
     reports.iter().filter(|report| report.pid.is_some()).count() > reports.len() / 2
 }
 
-fn check_running(started: &mut Starting) -> ExitResult {
-    let Starting { name, child, log, log_from } = started;
+fn check_running(started: &mut StartedProcess) -> ExitResult {
+    let StartedProcess { name, child, log, log_from } = started;
     match child.try_wait().context(|| format!("cannot watch {name}"))? {
         None => Ok(()),
         Some(status) => {
@@ -346,7 +346,7 @@ fn check_running(started: &mut Starting) -> ExitResult {
     }
 }
 
-fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
+fn timed_out(starting: &[StartedProcess], waiting_for: &[String]) -> ExitError {
     let quoted: String = starting
         .iter()
         .map(|started| {

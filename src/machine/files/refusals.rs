@@ -19,7 +19,7 @@ const REPORT_LINES_MAX: usize = 3;
 const REPORT_BYTES_MAX: usize = 1024;
 
 /// Checks what the command has done in each attempt of one update.
-pub struct Refusals<'a> {
+pub struct FilterCheck<'a> {
     path: &'a Path,
     command: &'a [OsString],
     bytes_max: usize,
@@ -27,9 +27,9 @@ pub struct Refusals<'a> {
     edited_bytes: u64,
 }
 
-impl<'a> Refusals<'a> {
-    pub fn new(path: &'a Path, command: &'a [OsString], bytes_max: usize) -> Refusals<'a> {
-        Refusals { path, command, bytes_max, edited_bytes: 0 }
+impl<'a> FilterCheck<'a> {
+    pub fn new(path: &'a Path, command: &'a [OsString], bytes_max: usize) -> FilterCheck<'a> {
+        FilterCheck { path, command, bytes_max, edited_bytes: 0 }
     }
 
     /// Checks one run of the command on the content `old`. The error says what it has done instead of filtering.

@@ -24,7 +24,7 @@ const FLAG_ADVICE: &str = "if the output is meant to be the content, add --ignor
 pub type Ask = fn(&str) -> ExitResult<Option<bool>>;
 
 /// What the user has been told and asked during the attempts of one update.
-pub struct Unread {
+pub struct UnreadInput {
     /// The path of the file, for messages.
     file: String,
     ask: Ask,
@@ -37,11 +37,11 @@ pub struct Unread {
     has_warned: bool,
 }
 
-impl Unread {
-    pub fn new(path: &Path, ask: Ask) -> Unread {
+impl UnreadInput {
+    pub fn new(path: &Path, ask: Ask) -> UnreadInput {
         let file = printable(path.as_os_str().as_bytes());
         let is_typed = is_typed().unwrap_or(false);
-        Unread { file, ask, is_typed, waited: Duration::ZERO, accepted: None, has_warned: false }
+        UnreadInput { file, ask, is_typed, waited: Duration::ZERO, accepted: None, has_warned: false }
     }
 
     pub fn warn_once(&mut self) {

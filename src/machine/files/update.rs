@@ -9,9 +9,9 @@
 
 use super::draft::{self, Draft};
 use super::filter::Filtered;
-use super::refusals::Refusals;
+use super::refusals::FilterCheck;
 use super::swap::Swap;
-use super::unread::{Ask, FILTER_ADVICE, Unread};
+use super::unread::{Ask, FILTER_ADVICE, UnreadInput};
 use super::{check_on_keelfs, directory_of, filter, is_outside_mounts, not_on_keelfs, open, version};
 use crate::fs::LogIndex;
 use crate::limits::STAGED_CONTENT_BYTES_MAX;
@@ -59,7 +59,7 @@ pub struct Update {
 }
 
 /// Why an attempt has not succeeded. Only the first two variants lead to another attempt.
-enum Miss {
+enum AttemptError {
     /// The file has changed since it was read.
     Conflict,
     /// The mount has no memory for a large content just now.
@@ -72,11 +72,11 @@ enum Miss {
     Unknown(io::Error),
 }
 
-impl From<io::Error> for Miss {
-    fn from(why: io::Error) -> Miss {
+impl From<io::Error> for AttemptError {
+    fn from(why: io::Error) -> AttemptError {
         match why.raw_os_error() {
-            Some(libc::EBUSY | libc::ESTALE) => Miss::Conflict,
-            _ => Miss::Unchanged(why),
+            Some(libc::EBUSY | libc::ESTALE) => AttemptError::Conflict,
+            _ => AttemptError::Unchanged(why),
         }
     }
 }
@@ -85,51 +85,52 @@ impl Update {
     /// Makes the update, and returns the number of attempts. Signals stay blocked afterwards, unless the file is
     /// certainly unchanged.
     pub fn run(&self) -> ExitResult<u32> {
-        let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
-        let mut unread = Unread::new(&self.path, self.ask);
+        let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
+        let mut unread = UnreadInput::new(&self.path, self.ask);
         let began = Instant::now();
-        let elapsed = |unread: &Unread| began.elapsed().saturating_sub(unread.waited);
+        // The time since the beginning, without the waits for the user's answers.
+        let elapsed = |unread: &UnreadInput| began.elapsed().saturating_sub(unread.waited);
         let mut tries = 0_u32;
         let mut draft_time = Duration::ZERO;
         loop {
-            let try_began = elapsed(&unread);
+            let attempt_began = elapsed(&unread);
             tries = tries.saturating_add(1);
             let mut draft_began = None;
-            let prepared = self.prepare(&mut refusals, &mut unread, &mut draft_began);
+            let prepared = self.prepare(&mut filter_check, &mut unread, &mut draft_began);
             let (exit, why) = match prepared.and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
-                Err(Miss::Conflict) => {
-                    let who = if refusals.may_have_edited() { "the command itself or others" } else { "others" };
+                Err(AttemptError::Conflict) => {
+                    let who = if filter_check.may_have_edited() { "the command itself or others" } else { "others" };
                     (Exit::VersionMismatch, format!("{who} have changed it during each of {tries} tries"))
                 }
-                Err(Miss::NoMemory) => {
+                Err(AttemptError::NoMemory) => {
                     (Exit::Failed, "large updates of other programs use up the mount's memory".into())
                 }
-                Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
-                Err(Miss::NoFilter(why)) => {
+                Err(AttemptError::Unchanged(why)) => return Err(self.unchanged(&why)),
+                Err(AttemptError::NoFilter(why)) => {
                     return Err(self.error(Exit::Failed, &format!("{why}. {FILTER_ADVICE}. {EDIT_ADVICE}")));
                 }
-                Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
+                Err(AttemptError::Unknown(why)) => return Err(self.unknown(&why)),
             };
 
             let left = self.timeout.saturating_sub(elapsed(&unread));
             if left.is_zero() {
                 return Err(self.error(exit, &format!("{why}; try again, or raise --timeout")));
             }
-            let try_time = elapsed(&unread).saturating_sub(try_began);
+            let attempt_time = elapsed(&unread).saturating_sub(attempt_began);
             // An attempt that met its conflict early does not show how long a draft takes, so keep the maximum.
             draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
-            std::thread::sleep(random_pause(try_time, tries, draft_time).min(left));
+            std::thread::sleep(random_pause(attempt_time, tries, draft_time).min(left));
         }
     }
 
     /// Does all of an attempt but its last step. Sets `draft_began` if the attempt begins to write a draft.
     fn prepare(
         &self,
-        refusals: &mut Refusals,
-        unread: &mut Unread,
+        filter_check: &mut FilterCheck,
+        unread: &mut UnreadInput,
         draft_began: &mut Option<Instant>,
-    ) -> Result<Swap, Miss> {
+    ) -> Result<Swap, AttemptError> {
         let mut file = match open(&self.path, File::options().read(true)) {
             Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
             opened => opened?,
@@ -145,16 +146,16 @@ impl Update {
         let old = filter::read_content(&file, self.bytes_max())?;
         // The file may have changed during the read. The command must not fail on parts of two versions.
         if version(&file)? != expected {
-            return Err(Miss::Conflict);
+            return Err(AttemptError::Conflict);
         }
 
-        let Filtered { output: new, has_read, .. } = self.filter(&old, refusals)?;
+        let Filtered { output: new, has_read, .. } = self.filter(&old, filter_check)?;
         let is_doubtful = !has_read && !old.is_empty() && !self.ignores_input;
         if is_doubtful && unread.is_typed {
             // A person may think for hours. An open file would keep the mount busy, and a removed file on the disks.
             drop(file);
-            unread.confirm(&new).map_err(Miss::NoFilter)?;
-            file = self.reopen(expected).ok_or(Miss::Conflict)?;
+            unread.confirm(&new).map_err(AttemptError::NoFilter)?;
+            file = self.reopen(expected).ok_or(AttemptError::Conflict)?;
         } else if is_doubtful {
             unread.warn_once();
         }
@@ -164,7 +165,7 @@ impl Update {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
-            Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(Miss::NoMemory),
+            Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(AttemptError::NoMemory),
             prepared => Ok(prepared?),
         }
     }
@@ -185,7 +186,7 @@ impl Update {
     }
 
     /// Prepares the creation of a missing file. The command gets an empty input.
-    fn prepare_new(&self) -> Result<Swap, Miss> {
+    fn prepare_new(&self) -> Result<Swap, AttemptError> {
         if self.path.is_symlink() && !self.path.exists() {
             return Err(refused("it is a symbolic link to a missing file; name that file"));
         }
@@ -204,8 +205,8 @@ impl Update {
         };
         check_on_keelfs(&file, &self.path)?;
 
-        let mut refusals = Refusals::new(&self.path, &self.command, self.bytes_max());
-        let new = self.filter(b"", &mut refusals)?.output;
+        let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
+        let new = self.filter(b"", &mut filter_check)?.output;
         Ok(Swap::of_new(file, self.ttl_ns, &new)?)
     }
 
@@ -214,9 +215,9 @@ impl Update {
     }
 
     /// Runs the command on the old content, and checks that it has acted as a filter.
-    fn filter(&self, old: &[u8], refusals: &mut Refusals) -> Result<Filtered, Miss> {
+    fn filter(&self, old: &[u8], filter_check: &mut FilterCheck) -> Result<Filtered, AttemptError> {
         let filtered = filter::run(&self.command, old, self.bytes_max())?;
-        refusals.check(old, &filtered).map_err(|what| Miss::NoFilter(format!("the command {what}")))?;
+        filter_check.check(old, &filtered).map_err(|what| AttemptError::NoFilter(format!("the command {what}")))?;
         if filtered.output.is_empty() {
             let file = shell_word(&self.path);
             let result = if old.is_empty() { NO_INPUT_RESULT } else { "becomes empty" };
@@ -226,16 +227,16 @@ impl Update {
     }
 
     /// Makes the last step with all signals blocked, and unblocks them only if the file is certainly unchanged.
-    fn swap_without_signals(&self, swap: Swap) -> Result<(), Miss> {
+    fn swap_without_signals(&self, swap: Swap) -> Result<(), AttemptError> {
         mask_signals(libc::SIG_BLOCK)?;
         let swapped = self.swap(swap);
-        if !matches!(swapped, Ok(()) | Err(Miss::Unknown(_))) {
+        if !matches!(swapped, Ok(()) | Err(AttemptError::Unknown(_))) {
             mask_signals(libc::SIG_UNBLOCK)?;
         }
         swapped
     }
 
-    fn swap(&self, mut swap: Swap) -> Result<(), Miss> {
+    fn swap(&self, mut swap: Swap) -> Result<(), AttemptError> {
         if let Swap::Rename(draft) = &mut swap {
             draft.link()?;
         }
@@ -243,13 +244,15 @@ impl Update {
             self.notify_watchers();
             return Ok(());
         };
+
+        // Only the known refusals prove that nothing has changed.
         Err(match why.raw_os_error() {
             // Without /proc, no link can be made.
-            Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => Miss::Unchanged(why),
+            Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => AttemptError::Unchanged(why),
             Some(libc::EPERM) if matches!(swap, Swap::Rename(_)) => {
                 refused("you may not replace it, or cannot see its owner or attributes; update it without --rename")
             }
-            Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => Miss::Conflict,
+            Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => AttemptError::Conflict,
             Some(
                 libc::EACCES
                 | libc::EPERM
@@ -258,8 +261,8 @@ impl Update {
                 | libc::EDQUOT
                 | libc::EOPNOTSUPP
                 | libc::ETXTBSY,
-            ) => Miss::Unchanged(why),
-            _ => Miss::Unknown(why),
+            ) => AttemptError::Unchanged(why),
+            _ => AttemptError::Unknown(why),
         })
     }
 
@@ -273,7 +276,7 @@ impl Update {
         }
     }
 
-    /// The error for [`Miss::Unchanged`].
+    /// The error for [`AttemptError::Unchanged`].
     fn unchanged(&self, why: &io::Error) -> ExitError {
         let (exit, why) = match why.raw_os_error() {
             Some(libc::ENOENT) if is_outside_mounts(&self.path) => {
@@ -307,7 +310,7 @@ impl Update {
             || self.path.canonicalize().or_else(|_| directory.canonicalize()).is_ok_and(is_in_snapshot)
     }
 
-    /// The error for [`Miss::Unknown`].
+    /// The error for [`AttemptError::Unknown`].
     fn unknown(&self, why: &io::Error) -> ExitError {
         let advice = "it is unknown whether the update was made, so read the file before you repeat it";
         self.error(Exit::Unavailable, &format!("{}; {advice}", plain(why)))
@@ -318,14 +321,14 @@ impl Update {
     }
 }
 
-fn refused(why: &str) -> Miss {
-    Miss::Unchanged(io::Error::other(why))
+fn refused(why: &str) -> AttemptError {
+    AttemptError::Unchanged(io::Error::other(why))
 }
 
 /// The pause before the next attempt. It is random, because competing updates that paused equally long would conflict
 /// again. It scales with the duration of an attempt, which is about the same for the competitors.
-fn random_pause(try_time: Duration, tries: u32, draft_time: Duration) -> Duration {
-    let longest = (try_time * tries.min(PAUSE_TRIES_MAX) + draft_time * DRAFT_WEIGHT).min(PAUSE_MAX);
+fn random_pause(attempt_time: Duration, tries: u32, draft_time: Duration) -> Duration {
+    let longest = (attempt_time * tries.min(PAUSE_TRIES_MAX) + draft_time * DRAFT_WEIGHT).min(PAUSE_MAX);
     let (random, ..) = uuid::Uuid::new_v4().as_fields();
     longest.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }

@@ -3,8 +3,9 @@
 //! A container has its own mount namespace, which can differ from the host's in two ways that matter:
 //!
 //! * A container that started while keelfs was not mounted at `/srv/shared` has the local directory under that mount
-//!   point as its volume, and keeps it ([`Table::local_view`]).
-//! * A container keeps its volumes when the host unmounts, and so keeps the old mount alive ([`Table::would_keep`]).
+//!   point as its volume, and keeps it ([`MountTable::local_view`]).
+//! * A container keeps its volumes when the host unmounts, and so keeps the old mount alive
+//!   ([`MountTable::would_keep`]).
 
 use crate::fuse::table::MountInfo;
 use std::path::Path;
@@ -13,7 +14,7 @@ use std::path::Path;
 pub type Device = (u32, u32);
 
 /// The mounts that one process sees.
-pub struct Table(pub Vec<MountInfo>);
+pub struct MountTable(pub Vec<MountInfo>);
 
 /// How a process sees the local directory under a mount of the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,15 +25,15 @@ pub enum LocalView {
     Inside,
 }
 
-impl Table {
+impl MountTable {
     /// The table of this thread, which counts as that of the host.
-    pub fn own() -> Table {
-        Table::of(Path::new("/proc/thread-self"))
+    pub fn own() -> MountTable {
+        MountTable::of(Path::new("/proc/thread-self"))
     }
 
     /// The table of the process with this directory in `/proc`.
-    pub fn of(process: &Path) -> Table {
-        Table(MountInfo::all_of(process))
+    pub fn of(process: &Path) -> MountTable {
+        MountTable(MountInfo::all_of(process))
     }
 
     pub fn parent_of(&self, entry: &MountInfo) -> Option<&MountInfo> {
@@ -41,7 +42,7 @@ impl Table {
 
     /// How this namespace shows the local directory on which the host has mounted `device`. `None`: it does not.
     pub fn local_view(&self, device: Device) -> Option<LocalView> {
-        let host = Table::own();
+        let host = MountTable::own();
         let of_host = host.0.iter().filter(|mount| mount.device == device);
         let view = of_host.filter_map(|mount| self.view_under(mount, &host)).max()?;
 
@@ -52,7 +53,7 @@ impl Table {
     }
 
     /// How this namespace shows the local directory that one mount of the host hides.
-    fn view_under(&self, mount: &MountInfo, host: &Table) -> Option<LocalView> {
+    fn view_under(&self, mount: &MountInfo, host: &MountTable) -> Option<LocalView> {
         let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
         let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
         let volumes = self.0.iter().filter(|volume| volume.device == local.device);
@@ -96,7 +97,7 @@ mod tests {
         let host = MountInfo::parse_all(b"2 1 0:9 / /srv/shared rw shared:2 - fuse.keelfs keelfs rw");
         let keeps = |root_tag: &str, mount: &str| {
             let text = format!("5 4 8:1 / / rw {root_tag}- ext4 sda rw\n6 5 {mount} - fuse.keelfs keelfs rw");
-            Table(MountInfo::parse_all(text.as_bytes())).would_keep(&host)
+            MountTable(MountInfo::parse_all(text.as_bytes())).would_keep(&host)
         };
         assert!(keeps("", "0:9 /app /data rw"));
         assert!(keeps("", "0:9 / /srv/shared rw master:2"));

@@ -3,7 +3,7 @@
 //! A shell whose working directory is in the mount is of the first kind. A container with a volume in the mount is of
 //! the second. The search reads only `/proc`, and sends no request to a mount.
 
-use super::mount_table::{Device, Table};
+use super::mount_table::{Device, MountTable};
 use super::workloads;
 use crate::fuse::table::MountInfo;
 use crate::machine::process::children::{Daemon, Service};
@@ -53,7 +53,7 @@ pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let mut keeps_copy = |pid: u32| {
         let process = PathBuf::from(format!("/proc/{pid}"));
         let Ok(namespace) = fs::read_link(process.join("ns/mnt")) else { return false };
-        *keeps_by_namespace.entry(namespace).or_insert_with(|| Table::of(&process).would_keep(mounts))
+        *keeps_by_namespace.entry(namespace).or_insert_with(|| MountTable::of(&process).would_keep(mounts))
     };
 
     let devices: Vec<Device> = mounts.iter().map(|mount| mount.device).collect();

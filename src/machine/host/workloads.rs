@@ -13,7 +13,7 @@
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 
 use super::containers;
-use super::mount_table::{Device, Table};
+use super::mount_table::{Device, MountTable};
 use crate::cgroup::{self, container_id};
 use crate::fs::{Ino, SNAPSHOTS_NAME};
 use crate::fuse::table::MountInfo;
@@ -39,11 +39,11 @@ const DOCKER_CONTAINERS: &str = "/var/lib/docker/containers";
 pub struct Workload {
     /// The directory of the cgroup.
     cgroup: PathBuf,
-    kind: Kind,
+    kind: WorkloadKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum WorkloadKind {
     Container { id: String },
     Service { unit: String },
 }
@@ -65,15 +65,15 @@ impl Workload {
     /// The unit of a listed service.
     pub fn unit(&self) -> Option<&str> {
         match &self.kind {
-            Kind::Container { .. } => None,
-            Kind::Service { unit } => Some(unit),
+            WorkloadKind::Container { .. } => None,
+            WorkloadKind::Service { unit } => Some(unit),
         }
     }
 
     pub fn container_id(&self) -> Option<&str> {
         match &self.kind {
-            Kind::Container { id } => Some(id),
-            Kind::Service { .. } => None,
+            WorkloadKind::Container { id } => Some(id),
+            WorkloadKind::Service { .. } => None,
         }
     }
 
@@ -142,8 +142,8 @@ impl Workload {
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = match &self.kind {
-            Kind::Service { unit } => return write!(f, "service {unit}"),
-            Kind::Container { id } => id,
+            WorkloadKind::Service { unit } => return write!(f, "service {unit}"),
+            WorkloadKind::Container { id } => id,
         };
         let short = &id[..SHORT_ID_DIGITS];
         if let Some(name) = name_in_docker(id) {
@@ -185,7 +185,7 @@ impl Hierarchy {
     /// Finds the mount that shows the most cgroups. A mount from outside our cgroup namespace does not count, because
     /// it does not tell where our cgroups are.
     fn find() -> Option<Hierarchy> {
-        let Table(mut mounts) = Table::own();
+        let MountTable(mut mounts) = MountTable::own();
         mounts.retain(|mount| mount.fs_type == "cgroup2");
         mounts.retain(|mount| !mount.root.starts_with("/..") && device_of(&mount.path) == Some(mount.device));
         let widest = mounts.into_iter().min_by_key(|mount| mount.root.components().count())?;
@@ -200,14 +200,14 @@ impl Hierarchy {
 }
 
 /// The cgroup and the kind of the workload to which the cgroup at `path` belongs. `listed` has the listed units.
-fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, Kind)> {
+fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, WorkloadKind)> {
     if path.starts_with("/..") {
         return None;
     }
     // The cgroup and its ancestors, each with its name, the innermost first.
     let named: Vec<_> = path.ancestors().filter_map(|cgroup| Some((cgroup, cgroup.file_name()?.to_str()?))).collect();
     if let Some((cgroup, id)) = named.iter().find_map(|(cgroup, name)| Some((*cgroup, container_id(name)?))) {
-        return Some((cgroup, Kind::Container { id: id.into() }));
+        return Some((cgroup, WorkloadKind::Container { id: id.into() }));
     }
 
     // The service is the outermost cgroup that is not a slice. Units further down belong to another manager: that of a
@@ -215,7 +215,7 @@ fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, Kind)> {
     let (cgroup, name) = named.iter().rfind(|(_, name)| !name.ends_with(".slice"))?;
     // systemd escapes names that could be those of the kernel's files.
     let unit = name.strip_prefix('_').unwrap_or(name);
-    is_listed_service(unit, listed).then(|| (*cgroup, Kind::Service { unit: unit.into() }))
+    is_listed_service(unit, listed).then(|| (*cgroup, WorkloadKind::Service { unit: unit.into() }))
 }
 
 fn is_listed_service(unit: &str, listed: &[String]) -> bool {
@@ -246,7 +246,7 @@ fn processes_below(cgroup: &Path, enters: &dyn Fn(&str) -> bool) -> Vec<u32> {
 
 /// Something by which a process holds a file system: a mount, an open file, a mapping, or a directory that it is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Use {
+pub struct DeviceUse {
     pub device: Device,
     /// A path through `/proc` by which this process can reach the held file or mount.
     pub link: PathBuf,
@@ -254,9 +254,9 @@ pub struct Use {
     pub mount_point: Option<PathBuf>,
 }
 
-impl Use {
+impl DeviceUse {
     /// Whether this mount only repeats one of these, as in a copy of their table or in a view of their whole tree.
-    pub fn mirrors(&self, originals: &[Use]) -> bool {
+    pub fn mirrors(&self, originals: &[DeviceUse]) -> bool {
         let Some(point) = &self.mount_point else { return false };
         let originals = originals.iter().filter(|original| original.device == self.device);
         let mut paths = originals.filter_map(|original| original.mount_point.as_ref()?.strip_prefix("/").ok());
@@ -275,18 +275,18 @@ pub fn namespace_of(pid: u32, kind: &str) -> Option<PathBuf> {
     directory_of(pid).join("ns").join(kind).read_link().ok()
 }
 
-pub fn table_of(pid: u32) -> Table {
-    Table::of(&directory_of(pid))
+pub fn table_of(pid: u32) -> MountTable {
+    MountTable::of(&directory_of(pid))
 }
 
 /// The keelfs mounts that a process sees, dead or alive.
-pub fn mounts_of(pid: u32) -> Vec<Use> {
+pub fn mounts_of(pid: u32) -> Vec<DeviceUse> {
     let process = &directory_of(pid);
     let as_use = |mount: MountInfo| {
         let link = process.join("root").join(mount.path.strip_prefix("/").ok()?);
-        Some(Use { device: mount.device, link, mount_point: Some(mount.path) })
+        Some(DeviceUse { device: mount.device, link, mount_point: Some(mount.path) })
     };
-    Table::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
+    MountTable::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
 }
 
 /// The files and directories of this live mount that a process has as volumes. A volume stays with its inode, even if a
@@ -294,13 +294,14 @@ pub fn mounts_of(pid: u32) -> Vec<Use> {
 pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
     // In `.snapshots`, the kernel has other inode numbers than the cluster.
     let is_in_snapshots = |mount: &MountInfo| mount.root.iter().any(|name| name.as_encoded_bytes() == SNAPSHOTS_NAME);
-    let Table(mut live) = table_of(pid);
+    let MountTable(mut live) = table_of(pid);
     live.retain(|mount| mount.device == device && !is_in_snapshots(mount));
-    let is_live = |volume: &Use| live.iter().any(|mount| volume.mount_point.as_ref() == Some(&mount.path));
+    let is_live = |volume: &DeviceUse| live.iter().any(|mount| volume.mount_point.as_ref() == Some(&mount.path));
 
     // A volume inside another one is left out, because the lookup of its path would be a request to the mount.
     let mounts = mounts_of(pid);
-    let is_nested = |volume: &Use| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));
+    let is_nested =
+        |volume: &DeviceUse| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));
 
     let of_machine = mounts_of(std::process::id());
     let volumes = mounts.iter().filter(|mount| is_live(mount) && !is_nested(mount) && !mount.mirrors(&of_machine));
@@ -309,7 +310,7 @@ pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
 }
 
 /// The root, the working directory, the open files and the mappings of a process, on all file systems.
-pub fn files_of(pid: u32) -> Vec<Use> {
+pub fn files_of(pid: u32) -> Vec<DeviceUse> {
     let process = directory_of(pid);
     let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten().map(|entry| entry.path());
     let links = [process.join("root"), process.join("cwd")].into_iter().chain(open);
@@ -318,7 +319,7 @@ pub fn files_of(pid: u32) -> Vec<Use> {
     let maps = fs::read(process.join("maps")).unwrap_or_default();
     let maps = String::from_utf8_lossy(&maps);
     let mappings = maps.lines().filter_map(|line| mapping(pid, line));
-    files.chain(mappings).map(|(device, link)| Use { device, link, mount_point: None }).collect()
+    files.chain(mappings).map(|(device, link)| DeviceUse { device, link, mount_point: None }).collect()
 }
 
 /// The device of a mapped file, and the link to that file, from a line of `/proc/PID/maps` such as
@@ -363,7 +364,7 @@ fn start_of(pid: u32) -> Option<Duration> {
 
 /// Whether the process or this machine has mounted the device with another type than keelfs.
 pub fn is_other_file_system(pid: u32, device: Device) -> bool {
-    let tables = [table_of(pid), Table::own()];
+    let tables = [table_of(pid), MountTable::own()];
     tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_ours())
 }
 

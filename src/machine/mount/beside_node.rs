@@ -38,18 +38,18 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 const LOG_LINES: usize = 3;
 
 /// The mount's process.
-enum Served {
+enum MountServer {
     /// The process was running already.
     Found(Daemon),
     /// This node has started the process. `log_from`: where the output of this start begins in the log.
     Started { child: Child, log_from: u64 },
 }
 
-impl Served {
+impl MountServer {
     fn process(&self) -> MountProcess {
         match self {
-            Served::Found(server) => MountProcess { pid: server.pid, is_older_than_node: true },
-            Served::Started { child, .. } => MountProcess { pid: child.id(), is_older_than_node: false },
+            MountServer::Found(server) => MountProcess { pid: server.pid, is_older_than_node: true },
+            MountServer::Started { child, .. } => MountProcess { pid: child.id(), is_older_than_node: false },
         }
     }
 }
@@ -199,26 +199,26 @@ impl NodeMount {
     /// Find the mount or start it, and wait until it ends. Fails if it could not be started, or ended with an error.
     async fn until_ended(&mut self, started: &Notify, last: &Mutex<LastAttempt>) -> ExitResult {
         let mount = self.clone();
-        let served = spawn_blocking(move || mount.find_or_start()).await.context(cannot_wait)?;
+        let attempt = spawn_blocking(move || mount.find_or_start()).await.context(cannot_wait)?;
         started.notify_one();
-        let (path, served) = served?;
+        let (path, server) = attempt?;
         last.lock().path.clone_from(&path);
-        last.lock().process = Some(served.process());
+        last.lock().process = Some(server.process());
         self.path = path;
 
-        let (child, log_from) = match served {
-            Served::Found(server) => {
-                server.ended().await;
+        let (child, log_from) = match server {
+            MountServer::Found(process) => {
+                process.ended().await;
                 return Ok(());
             }
-            Served::Started { child, log_from } => (child, log_from),
+            MountServer::Started { child, log_from } => (child, log_from),
         };
         let log = self.log.clone();
         spawn_blocking(move || wait_for_child(child, log, log_from)).await.context(cannot_wait)?
     }
 
     /// Finds the mount's process, or starts one. Returns it with the mount's path without symlinks.
-    fn find_or_start(mut self) -> ExitResult<(PathBuf, Served)> {
+    fn find_or_start(mut self) -> ExitResult<(PathBuf, MountServer)> {
         if let Some(parent) = self.path.parent() {
             std::fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
         }
@@ -227,7 +227,7 @@ impl NodeMount {
         if let Some(server) = self.server() {
             tracing::info!("{shown} is mounted already, by process {}", server.pid);
             self.warn_of_other_options(&server);
-            return Ok((self.path, Served::Found(server)));
+            return Ok((self.path, MountServer::Found(server)));
         }
 
         if points::found(&self.path) != Found::Ours
@@ -239,7 +239,7 @@ impl NodeMount {
         let log_from = self.log.as_ref().and_then(|log| log.metadata().ok()).map_or(0, |found| found.len());
         let child = self.start()?;
         tracing::info!("mounting {shown}, by process {}", child.id());
-        Ok((self.path, Served::Started { child, log_from }))
+        Ok((self.path, MountServer::Started { child, log_from }))
     }
 
     /// An existing mount keeps its options. Log a warning if other ones are wanted now.

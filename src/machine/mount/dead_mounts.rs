@@ -14,7 +14,7 @@ use super::overlap::announced_devices;
 use super::probe::{self, Health};
 use crate::fuse::table::{MountEntry, mounted_at, parse_device};
 use crate::machine::host::mount_table::Device;
-use crate::machine::host::workloads::{self, Use};
+use crate::machine::host::workloads::{self, DeviceUse};
 use crate::proc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -95,7 +95,7 @@ pub struct Search {
     /// be killed.
     own: Option<Device>,
     /// The keelfs mounts in the namespace of this process.
-    mounts_of_machine: Vec<Use>,
+    mounts_of_machine: Vec<DeviceUse>,
 }
 
 impl Search {
@@ -147,13 +147,13 @@ impl Search {
     }
 
     /// Whether one of these files of the process is on a dead mount.
-    pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<Use>) -> bool {
+    pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<DeviceUse>) -> bool {
         files.retain(|file| self.recorded.contains(&file.device));
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
     }
 
     /// Whether a mount that this search looks for is dead. This sends it a request, unless it is known to live.
-    fn is_dead(&mut self, held: &Use) -> bool {
+    fn is_dead(&mut self, held: &DeviceUse) -> bool {
         let is_wanted = self.only.as_ref().is_none_or(|only| only.contains(&held.device));
         if !is_wanted || self.own == Some(held.device) || self.living.contains(&held.device) {
             return false;

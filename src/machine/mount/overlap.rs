@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const DEPTH_MAX: usize = 12;
 
 /// A directory of a cluster that this process has mounted.
-pub struct Shown<'a> {
+pub struct MountedDirectory<'a> {
     /// Short hashes of the cluster and of each step of the path, so that the text for a directory begins with that for
     /// its parent.
     directory: String,
@@ -31,13 +31,13 @@ pub struct Shown<'a> {
     at: &'a Path,
 }
 
-impl Shown<'_> {
+impl MountedDirectory<'_> {
     /// `path` begins at the root of the tree.
-    pub fn new<'a>(cluster: Uuid, path: &[u8], at: &'a Path) -> Shown<'a> {
+    pub fn new<'a>(cluster: Uuid, path: &[u8], at: &'a Path) -> MountedDirectory<'a> {
         let steps = path.split(|byte| *byte == b'/').filter(|step| !matches!(*step, b"" | b".")).take(DEPTH_MAX);
         let parts = [&cluster.as_bytes()[..]].into_iter().chain(steps);
         // The top 24 bits of each hash.
-        Shown { directory: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
+        MountedDirectory { directory: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
     }
 
     /// Creates the socket of this mount. Other processes find the mount as long as the result exists.
@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_directory_overlaps_those_above_and_below_it_in_the_same_cluster() {
-        let shown = |cluster, path: &str| Shown::new(Uuid::from_u128(cluster), path.as_bytes(), Path::new("/mnt"));
+        let shown =
+            |cluster, path: &str| MountedDirectory::new(Uuid::from_u128(cluster), path.as_bytes(), Path::new("/mnt"));
         let overlaps = |cluster, path| shown(1, "/team/web").overlaps(&shown(cluster, path).directory);
         assert!(["/", "/team", "//team/./web/", "/team/web/old"].iter().all(|path| overlaps(1, path)));
         assert!(!overlaps(1, "/team/web2") && !overlaps(1, "/web") && !overlaps(2, "/team/web"));

@@ -9,7 +9,7 @@
 
 use super::dead_mounts::{self, RECORDS};
 use super::guard::MountPoint;
-use super::overlap::Shown;
+use super::overlap::MountedDirectory;
 use super::parent::Parent;
 use super::restarts::{self, Findings};
 use super::{incidents, metrics};
@@ -71,9 +71,10 @@ pub async fn serve(
     let what = || format!("cannot mount at {}", dir.display());
     let interrupted = || ExitError::failed(format!("{}: interrupted", what()));
 
-    let mut waiting = Waiting::new(dir, if request.at_once { Limits::none() } else { Limits::of(&options.retry) });
+    let limits = if request.at_once { WaitLimits::none() } else { WaitLimits::of(&options.retry) };
+    let mut retries = Retries::new(dir, limits);
     let keys = tokio::select! {
-        keys = wait_for_keys(request, &mut waiting, &mut parent) => keys?,
+        keys = wait_for_keys(request, &mut retries, &mut parent) => keys?,
         () = signals.next() => return Err(interrupted()),
     };
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
@@ -99,23 +100,23 @@ pub async fn serve(
         let mut unserved = mounted?;
         parent.mounted()?;
         let tree = tokio::select! {
-            tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
+            tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
             () = signals.next() => return Ok(()),
             ended = unserved.ended() => return ended.context(what),
         };
         (unserved, tree)
     } else {
         let tree = tokio::select! {
-            tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
+            tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
             () = signals.next() => return Err(interrupted()),
         };
         (mount(dir, options, namespace).await?, tree)
     };
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
 
-    let shown = Shown::new(tree.cluster, &whole_path, mounted.path());
-    let _announced = shown.announce();
-    if let Some(overlap) = shown.warning() {
+    let directory = MountedDirectory::new(tree.cluster, &whole_path, mounted.path());
+    let _announced = directory.announce();
+    if let Some(overlap) = directory.warning() {
         parent.warn(overlap)?;
     }
     parent.mounted()?;
@@ -185,17 +186,17 @@ fn abandon(mounted: Mount) -> ExitError {
 /// Load the certificate, as soon as it is valid by this machine's clock.
 async fn wait_for_keys(
     request: &MountRequest<'_>,
-    waiting: &mut Waiting<'_>,
+    retries: &mut Retries<'_>,
     parent: &mut Parent,
 ) -> ExitResult<Option<Keys>> {
     // `keelfs reload` must not end the process. Each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     loop {
         match client::load_keys(request.keys) {
-            Err(why) if why.date_error.is_some() => waiting.report(why.into(), parent)?,
+            Err(why) if why.date_error.is_some() => retries.report(why.into(), parent)?,
             loaded => return Ok(loaded?),
         }
-        waiting.pause(parent).await?;
+        retries.pause(parent).await?;
     }
 }
 
@@ -220,26 +221,26 @@ pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOption
 
 /// How long to wait for the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Limits {
+struct WaitLimits {
     /// How long the process that started the mount waits for it.
     foreground: Duration,
     /// How long mounting is tried. `None`: without limit, and after any error.
     total: Option<Duration>,
 }
 
-impl Limits {
-    fn none() -> Limits {
-        Limits { foreground: Duration::MAX, total: None }
+impl WaitLimits {
+    fn none() -> WaitLimits {
+        WaitLimits { foreground: Duration::MAX, total: None }
     }
 
     /// The limits for the mount options `bg`, `fg`, `retry=` and `_netdev`.
-    fn of(retry: &Retry) -> Limits {
+    fn of(retry: &Retry) -> WaitLimits {
         let (foreground, total) = match retry.background {
             Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
             None if retry.at_boot && retry.time.is_none() => (BOOT_TIMEOUT, BACKGROUND_TIMEOUT),
             _ => (Duration::MAX, retry.time.unwrap_or(FOREGROUND_TIMEOUT)),
         };
-        Limits { foreground, total: Some(total) }
+        WaitLimits { foreground, total: Some(total) }
     }
 }
 
@@ -263,9 +264,9 @@ impl From<ExitError> for FailedAttempt {
 }
 
 /// The attempts to mount so far. This decides whether another one follows, and when.
-struct Waiting<'a> {
+struct Retries<'a> {
     dir: &'a Path,
-    limits: Limits,
+    limits: WaitLimits,
     started: Instant,
     /// The pause before the next attempt.
     delay: Duration,
@@ -273,9 +274,9 @@ struct Waiting<'a> {
     reported: String,
 }
 
-impl Waiting<'_> {
-    fn new(dir: &Path, limits: Limits) -> Waiting<'_> {
-        Waiting { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
+impl Retries<'_> {
+    fn new(dir: &Path, limits: WaitLimits) -> Retries<'_> {
+        Retries { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
     }
 
     /// An attempt has failed. Each reason is reported once. Returns the error if no attempt may follow.
@@ -330,18 +331,18 @@ struct MountedTree {
 
 impl Cluster<'_> {
     /// Wait until the cluster responds, and return its tree and the directory to mount.
-    async fn wait_until_ready(&self, mut waiting: Waiting<'_>, parent: &mut Parent) -> ExitResult<MountedTree> {
+    async fn wait_until_ready(&self, mut retries: Retries<'_>, parent: &mut Parent) -> ExitResult<MountedTree> {
         loop {
             match self.connect().await {
                 Ok(tree) => return Ok(tree),
-                Err(why) => waiting.report(why, parent)?,
+                Err(why) => retries.report(why, parent)?,
             }
-            if waiting.started.elapsed() >= ATTEMPT_TIMEOUT
+            if retries.started.elapsed() >= ATTEMPT_TIMEOUT
                 && let Some(tree) = self.without_majority().await
             {
                 return Ok(tree);
             }
-            waiting.pause(parent).await?;
+            retries.pause(parent).await?;
         }
     }
 
@@ -413,7 +414,7 @@ mod tests {
         let of = |argv: &[&str]| {
             let mut options = MountOptions::default();
             options.take(argv).unwrap();
-            let limits = Limits::of(&options.retry);
+            let limits = WaitLimits::of(&options.retry);
             (limits.foreground, limits.total.unwrap())
         };
         assert_eq!(of(&[]), (Duration::MAX, minutes(2)));

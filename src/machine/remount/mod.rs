@@ -26,7 +26,7 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use users::Stopped;
+use users::StoppedUsers;
 
 /// How long to wait until the majority can spare this node. If the command runs on one machine after another, the
 /// previous node may need a moment to catch up.
@@ -64,7 +64,7 @@ pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitRe
     }
 
     let mut interruption = Interruption::listen()?;
-    let mut stopped = Stopped::new(show_step);
+    let mut stopped = StoppedUsers::new(show_step);
     let mut failures = Vec::new();
     match stopped.stop_users(&mounts, &mut || interruption.check()) {
         Ok(()) => failures.extend(mounts.replace(restarts_node_first)),
@@ -110,7 +110,7 @@ async fn check_node_is_spare(force: bool) -> ExitResult<bool> {
 }
 
 /// The result of the command: the first failure, with the others as warnings, or else what was done.
-fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &Stopped) -> ExitResult<Remounted> {
+fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &StoppedUsers) -> ExitResult<Remounted> {
     let mut failures = failures.into_iter();
     if let Some(first) = failures.next() {
         for failure in failures {

@@ -13,7 +13,7 @@ use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::export::TLS_OPTION;
 use crate::machine::host::fstab::{FSTAB, FstabLine};
 use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::host::mount_table::Table;
+use crate::machine::host::mount_table::MountTable;
 use crate::machine::host::{self, units};
 use crate::machine::mount::metrics;
 use crate::machine::mount::options::mount_options;
@@ -95,7 +95,7 @@ impl Mounts {
 
     /// What is mounted at these points now, and all other places that show the same mounts. The latest comes last.
     pub fn entries(&self) -> Vec<MountInfo> {
-        let Table(mut entries) = Table::own();
+        let MountTable(mut entries) = MountTable::own();
         entries.retain(MountInfo::is_ours);
         let points = self.points();
         let at_points = entries.iter().filter(|entry| points.contains(&entry.path.as_path()));
@@ -119,7 +119,7 @@ impl Mounts {
     }
 
     fn check_nothing_is_on_top(&self) -> ExitResult {
-        let table = Table::own();
+        let table = MountTable::own();
         let entries = self.entries();
         let is_ours = |entry: &MountInfo| entries.iter().any(|own| own.device == entry.device);
         let is_on_top = |entry: &&MountInfo| !is_ours(entry) && table.parent_of(entry).is_some_and(is_ours);

@@ -164,15 +164,15 @@ fn is_part_of(process: &MountUser, container: &Container) -> bool {
 }
 
 /// The services and containers that the command has begun to stop, and so must start again.
-pub struct Stopped<'a> {
+pub struct StoppedUsers<'a> {
     services: Vec<Unit>,
     containers: Vec<Container>,
     show_step: &'a dyn Fn(&str),
 }
 
-impl<'a> Stopped<'a> {
-    pub fn new(show_step: &'a dyn Fn(&str)) -> Stopped<'a> {
-        Stopped { services: Vec::new(), containers: Vec::new(), show_step }
+impl<'a> StoppedUsers<'a> {
+    pub fn new(show_step: &'a dyn Fn(&str)) -> StoppedUsers<'a> {
+        StoppedUsers { services: Vec::new(), containers: Vec::new(), show_step }
     }
 
     pub fn names(&self) -> Vec<String> {

@@ -3,7 +3,7 @@
 //!
 //! systemd sends them the same signals, but only after all units have stopped, when the mounts are gone.
 
-use crate::machine::host::mount_table::Table;
+use crate::machine::host::mount_table::MountTable;
 use crate::machine::host::mount_users::{self, MountUser};
 use crate::machine::host::units;
 use rustix::process::{Pid, Signal, kill_process};
@@ -35,7 +35,7 @@ pub fn end(limit: Duration) {
 
 /// The processes that use a keelfs mount, except process 1 and those of the spared services.
 fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
-    let Table(mut mounts) = Table::own();
+    let MountTable(mut mounts) = MountTable::own();
     mounts.retain(|mount| mount.is_ours());
     let mut users = mount_users::find(&mounts);
     users.retain(|user| user.pid != 1 && user.service().is_none_or(|service| !spared_services.contains(service)));

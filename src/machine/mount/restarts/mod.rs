@@ -7,10 +7,10 @@
 //!
 //! Each such container or service is a *subject*. A thread of the mount's process repeats a *check* of four steps:
 //!
-//! 1. `survey` finds the subjects, and their present states.
+//! 1. `discovery` finds the subjects, and their present states.
 //! 2. `rules` decides on an action for each, from its state and its *history*: what earlier checks have seen and done.
 //! 3. `subject` carries out the actions.
-//! 4. `memory` saves the histories for the next mount.
+//! 4. `history_file` saves the histories for the next mount.
 //!
 //! Invariants:
 //!
@@ -18,10 +18,10 @@
 //! * Nothing is ended before a new start can succeed: a majority must answer, and the bind mounts must be back.
 //! * Dead mounts at other paths are left to their own successors, which may have other options or no majority yet.
 
-mod memory;
+mod discovery;
+mod history_file;
 mod rules;
 mod subject;
-mod survey;
 mod watched;
 
 pub use watched::Findings;
@@ -35,17 +35,17 @@ use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::host::{containers, engines, manager, mounts};
 use crate::proxy::{Proxy, since_boot};
-use memory::Records;
+use discovery::{Discovery, PendingStart};
+use history_file::Histories;
 use parking_lot::Mutex;
-use rules::{Action, Facts, Fault, Policy, Record, State};
+use rules::{Action, Facts, Fault, History, Policy, SubjectState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use subject::{Ending, Key, Subject};
-use survey::{PendingStart, Survey};
+use subject::{EndOutcome, Subject, SubjectKey};
 use tokio::runtime::Handle;
-use watched::Watched;
+use watched::WatchedMount;
 
 /// The time between two checks while something changes, and otherwise.
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
@@ -79,14 +79,15 @@ pub fn spawn(
     if is_root && let Some(device) = device {
         let runtime = Handle::current();
         let findings = Arc::downgrade(&findings);
-        let mount = Watched { path: path.into(), device, restart, proxy: proxy.clone(), runtime, fences, findings };
+        let mount =
+            WatchedMount { path: path.into(), device, restart, proxy: proxy.clone(), runtime, fences, findings };
         std::thread::spawn(move || watch(&mount));
     }
     findings
 }
 
 /// The loop, which runs until the mount has ended.
-fn watch(mount: &Watched) {
+fn watch(mount: &WatchedMount) {
     let is_wanted = mount.restart || (containers::are_chosen() && points::is_permanent(&mount.path));
     if !is_wanted {
         return;
@@ -111,26 +112,26 @@ fn watch(mount: &Watched) {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Problem {
     /// The subject, if its supervisor is restarting it. [`Action::KeepReport`] keeps only such problems.
-    restarting: Option<Key>,
+    restarting: Option<SubjectKey>,
     text: String,
 }
 
 /// What the loop remembers from one check to the next.
 struct Restarts<'a> {
-    mount: &'a Watched,
+    mount: &'a WatchedMount,
     /// The history of each subject, and what was last saved of that.
-    records: Records,
-    saved: Records,
+    histories: Histories,
+    saved: Histories,
     /// How often the loop has started each subject since it last worked.
-    starts: BTreeMap<Key, u32>,
+    starts: BTreeMap<SubjectKey, u32>,
     /// The subjects that had a restart policy at the last check.
-    with_policy: BTreeSet<Key>,
+    with_policy: BTreeSet<SubjectKey>,
     /// The problems of the last check.
     problems: BTreeSet<Problem>,
     /// The workloads that the loop has ended, and whose processes still exist; each with that time since the boot.
     ended: BTreeMap<Workload, Duration>,
     /// The containers that the loop has ended, and not yet started.
-    owed: BTreeMap<Key, PendingStart>,
+    pending_starts: BTreeMap<SubjectKey, PendingStart>,
     /// The earlier mounts at this path whose process has ended.
     dead: BTreeSet<Device>,
     /// Since when the mount works. `None`: it waits for a majority.
@@ -142,17 +143,17 @@ struct Restarts<'a> {
 }
 
 impl Restarts<'_> {
-    fn new(mount: &Watched) -> Restarts<'_> {
-        let records = memory::inherit(&mount.path);
+    fn new(mount: &WatchedMount) -> Restarts<'_> {
+        let histories = history_file::inherit(&mount.path);
         Restarts {
             mount,
-            saved: records.clone(),
-            records,
+            saved: histories.clone(),
+            histories,
             starts: BTreeMap::new(),
             with_policy: BTreeSet::new(),
             problems: BTreeSet::new(),
             ended: BTreeMap::new(),
-            owed: BTreeMap::new(),
+            pending_starts: BTreeMap::new(),
             dead: BTreeSet::new(),
             available: None,
             repaired: None,
@@ -173,7 +174,7 @@ impl Restarts<'_> {
     fn check(&mut self) {
         if mounts::is_remounting() {
             // `keelfs remount` has made sure that no container of another supervisor runs, so forget those.
-            self.records.retain(|key, _| !matches!(key, Key::Volumes(_)));
+            self.histories.retain(|key, _| !matches!(key, SubjectKey::Volumes(_)));
             return;
         }
 
@@ -191,7 +192,7 @@ impl Restarts<'_> {
         // Find the subjects, and decide.
         let devices = self.note_dead_mounts();
         let deadline = Instant::now() + INTERVAL_MAX;
-        let survey = Survey {
+        let discovery = Discovery {
             path: &self.mount.path,
             device: self.mount.device,
             devices,
@@ -200,13 +201,13 @@ impl Restarts<'_> {
             is_settling: self.is_settling(),
             fenced: self.mount.fenced(),
             is_deleted: &|ino| self.mount.is_deleted(ino, deadline),
-            records: &self.records,
-            owed: &self.owed,
+            histories: &self.histories,
+            pending_starts: &self.pending_starts,
         };
-        let (subjects, failure) = survey.subjects();
-        let (plan, records) = self.decide(subjects, survey.is_settling);
+        let (subjects, failure) = discovery.subjects();
+        let (plan, histories) = self.decide(subjects, discovery.is_settling);
         self.has_acted = plan.iter().any(|(_, action)| action.starts_or_ends());
-        if self.has_acted || records != self.records {
+        if self.has_acted || histories != self.histories {
             let may_proceed = self.confirm_normal_operation();
             if !may_proceed {
                 return;
@@ -214,7 +215,7 @@ impl Restarts<'_> {
         }
 
         // Carry out the plan.
-        self.remember(&plan, records);
+        self.remember(&plan, histories);
         self.report(&plan, failure.map(|why| why.message));
         self.end_all(&plan);
         self.start_all(&plan);
@@ -222,12 +223,12 @@ impl Restarts<'_> {
     }
 
     /// Adopts the new histories, and forgets the counts and pending starts that they make obsolete.
-    fn remember(&mut self, plan: &[(Subject, Action)], records: Records) {
-        self.records = records;
+    fn remember(&mut self, plan: &[(Subject, Action)], histories: Histories) {
+        self.histories = histories;
         let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
         self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
-        self.starts.retain(|key, _| self.records.get(key).is_some_and(|record| *record != Record::Runs));
-        self.owed.retain(|key, _| self.records.get(key) == Some(&Record::Ended));
+        self.starts.retain(|key, _| self.histories.get(key).is_some_and(|history| *history != History::Runs));
+        self.pending_starts.retain(|key, _| self.histories.get(key) == Some(&History::Ended));
     }
 
     /// Returns the devices of all mounts that were at this path, including the live one. After a lazy unmount, an
@@ -245,33 +246,33 @@ impl Restarts<'_> {
     }
 
     /// Applies the rules to each subject. Returns the actions, and the new histories.
-    fn decide(&self, mut subjects: Vec<Subject>, is_settling: bool) -> (Vec<(Subject, Action)>, Records) {
+    fn decide(&self, mut subjects: Vec<Subject>, is_settling: bool) -> (Vec<(Subject, Action)>, Histories) {
         if !self.mount.is_mounted_at(&self.mount.path) {
             // After a lazy unmount, only the programs that this mount has fenced remain its task.
             subjects.retain(|subject| {
-                matches!(subject.state, State::Faulty(Fault::Loss(Harm::LostLock | Harm::LostChanges)))
-                    || self.records.get(&subject.key) == Some(&Record::Ended)
+                matches!(subject.state, SubjectState::Faulty(Fault::Loss(Harm::LostLock | Harm::LostChanges)))
+                    || self.histories.get(&subject.key) == Some(&History::Ended)
             });
         }
 
         let mut plan = Vec::new();
-        let mut records = Records::new();
+        let mut histories = Histories::new();
         for subject in subjects {
-            let (action, record) = rules::decide(Facts {
+            let (action, history) = rules::decide(Facts {
                 state: subject.state,
                 policy: subject.policy,
                 had_policy: self.with_policy.contains(&subject.key),
-                record: self.records.get(&subject.key).copied(),
+                history: self.histories.get(&subject.key).copied(),
                 may_end: subject.may_end && self.mount.restart && self.repaired.is_some(),
                 starts: self.starts.get(&subject.key).copied().unwrap_or(0),
                 is_settling,
             });
-            if let Some(record) = record {
-                records.insert(subject.key.clone(), record);
+            if let Some(history) = history {
+                histories.insert(subject.key.clone(), history);
             }
             plan.push((subject, action));
         }
-        (plan, records)
+        (plan, histories)
     }
 
     /// Returns `false` during a shutdown, a remount or an outage: a subject that ends then must be neither started nor
@@ -288,9 +289,9 @@ impl Restarts<'_> {
         // An outage has begun. The units and containers that ran until now are expected to run after it.
         self.available = None;
         self.starts.clear();
-        for (key, record) in &mut self.records {
-            if matches!(key, Key::Unit(_) | Key::Container(..)) && *record == Record::Runs {
-                *record = Record::Awaited;
+        for (key, history) in &mut self.histories {
+            if matches!(key, SubjectKey::Unit(_) | SubjectKey::Container(..)) && *history == History::Runs {
+                *history = History::Awaited;
             }
         }
         false
@@ -308,7 +309,7 @@ impl Restarts<'_> {
                     problems.extend(known.cloned());
                 }
                 Action::Report | Action::Start | Action::Stop | Action::Kill => {
-                    let restarting = (subject.state == State::Changing).then(|| subject.key.clone());
+                    let restarting = (subject.state == SubjectState::Changing).then(|| subject.key.clone());
                     problems.insert(Problem { restarting, text: subject.problem(*action) });
                 }
             }
@@ -336,8 +337,8 @@ impl Restarts<'_> {
 
         // Save first that these containers need a start, because this process may be killed while it ends them.
         for (subject, _) in &due {
-            if matches!(subject.key, Key::Container(..)) {
-                self.records.insert(subject.key.clone(), Record::Ended);
+            if matches!(subject.key, SubjectKey::Container(..)) {
+                self.histories.insert(subject.key.clone(), History::Ended);
             }
         }
         self.save();
@@ -346,8 +347,8 @@ impl Restarts<'_> {
         let outcomes = engines::in_parallel(&due, |(subject, action)| subject.end(*action));
         for ((subject, action), outcome) in due.into_iter().zip(outcomes) {
             match outcome {
-                Ok(Ending::ByOwner) => {
-                    self.records.remove(&subject.key);
+                Ok(EndOutcome::ByOwner) => {
+                    self.histories.remove(&subject.key);
                 }
                 Ok(outcome) => {
                     self.mount.note_restart(subject, *action);
@@ -355,7 +356,7 @@ impl Restarts<'_> {
                 }
                 // Something else has ended the subject meanwhile.
                 Err(_) if subject.workload.as_ref().and_then(Workload::began).is_none() => {
-                    self.records.insert(subject.key.clone(), Record::Awaited);
+                    self.histories.insert(subject.key.clone(), History::Awaited);
                 }
                 Err(why) => tracing::warn!("cannot end {}: {why}", subject.name),
             }
@@ -363,23 +364,23 @@ impl Restarts<'_> {
     }
 
     /// Remembers that the loop has ended a subject. `begun` is when it began to do so, as time since the boot.
-    fn note_end(&mut self, subject: &Subject, outcome: Ending, begun: Duration) {
+    fn note_end(&mut self, subject: &Subject, outcome: EndOutcome, begun: Duration) {
         if let Some(workload) = &subject.workload {
             self.ended.insert(workload.clone(), begun);
         }
         match outcome {
-            Ending::Restarted => {
-                self.records.insert(subject.key.clone(), Record::Awaited);
+            EndOutcome::Restarted => {
+                self.histories.insert(subject.key.clone(), History::Awaited);
             }
-            Ending::WithJobs(jobs) => {
-                self.records.extend(jobs.into_iter().map(|job| (Key::Unit(job), Record::GivenUp)))
+            EndOutcome::WithJobs(jobs) => {
+                self.histories.extend(jobs.into_iter().map(|job| (SubjectKey::Unit(job), History::GivenUp)))
             }
-            Ending::Ended | Ending::ByOwner => {
+            EndOutcome::Ended | EndOutcome::ByOwner => {
                 if let Some(container) = &subject.container
                     && container.has_restart_policy
                 {
                     let pending = PendingStart { name: container.name.clone(), ended: Instant::now() };
-                    self.owed.insert(subject.key.clone(), pending);
+                    self.pending_starts.insert(subject.key.clone(), pending);
                 }
             }
         }
@@ -387,7 +388,7 @@ impl Restarts<'_> {
 
     /// Starts the subjects for which the plan says so. Until the bind mounts are back, only their units are started.
     fn start_all(&mut self, plan: &[(Subject, Action)]) {
-        let is_bind = |subject: &Subject| matches!(&subject.key, Key::Unit(name) if name.ends_with(".mount"));
+        let is_bind = |subject: &Subject| matches!(&subject.key, SubjectKey::Unit(name) if name.ends_with(".mount"));
         let planned = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);
         let mut due: Vec<_> = planned.filter(|subject| self.repaired.is_some() || is_bind(subject)).collect();
         due.sort_by_key(|subject| subject.container.as_ref().map(engines::Container::start_order));
@@ -397,7 +398,7 @@ impl Restarts<'_> {
             *self.starts.entry(subject.key.clone()).or_default() += 1;
             match subject.start() {
                 Ok(()) => {
-                    self.records.insert(subject.key.clone(), Record::Awaited);
+                    self.histories.insert(subject.key.clone(), History::Awaited);
                 }
                 Err(why) => tracing::warn!("{why}"),
             }
@@ -406,12 +407,15 @@ impl Restarts<'_> {
 
     /// Saves changed histories. After a lazy unmount, the file belongs to the next mount at this path.
     fn save(&mut self) {
-        if self.records == self.saved || !self.mount.is_mounted_at(&self.mount.path) {
+        if self.histories == self.saved || !self.mount.is_mounted_at(&self.mount.path) {
             return;
         }
-        if let Err(why) = memory::save(&self.mount.path, &self.records) {
-            tracing::warn!("cannot write to {}: {why}; the next mount may overlook a container", memory::DIRECTORY);
+        if let Err(why) = history_file::save(&self.mount.path, &self.histories) {
+            tracing::warn!(
+                "cannot write to {}: {why}; the next mount may overlook a container",
+                history_file::DIRECTORY
+            );
         }
-        self.saved = self.records.clone();
+        self.saved = self.histories.clone();
     }
 }

@@ -17,7 +17,7 @@ const UNIT_STARTS_MAX: u32 = 1;
 
 /// What a check has found out about a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum SubjectState {
     /// The subject runs, and sees the live mount.
     Works,
     /// The subject runs and sees the live mount, but has not run for long enough to rule out a crash loop.
@@ -72,7 +72,7 @@ pub enum Policy {
 
 /// What is remembered about a subject from one check to the next, also across mounts and boots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Record {
+pub enum History {
     /// The subject ran at the last check.
     Runs,
     /// The subject ran when the mount failed, and has not worked since.
@@ -91,12 +91,12 @@ pub enum Record {
 /// All that the rules know about a subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
-    pub state: State,
+    pub state: SubjectState,
     pub policy: Policy,
     /// The subject had a restart policy at the last check.
     pub had_policy: bool,
     /// `None`: nothing is remembered about the subject.
-    pub record: Option<Record>,
+    pub history: Option<History>,
     /// Whether keelfs may stop or kill the subject: not with `norestart`, nor if it is paused or exempt.
     pub may_end: bool,
     /// How often keelfs has started the subject since it last worked.
@@ -129,49 +129,49 @@ impl Action {
 }
 
 /// Returns the action for a subject, and its new history. With `None`, the subject is forgotten.
-pub fn decide(facts: Facts) -> (Action, Option<Record>) {
-    use Record::{Awaited, BeforeBoot, Ended, GivenUp, Runs, Unrelated};
-    let Facts { state, policy, record, starts, is_settling, .. } = facts;
+pub fn decide(facts: Facts) -> (Action, Option<History>) {
+    use History::{Awaited, BeforeBoot, Ended, GivenUp, Runs, Unrelated};
+    let Facts { state, policy, history, starts, is_settling, .. } = facts;
     // The subject should run, but has not been seen to work since a failure.
-    let is_awaited = matches!(record, Some(Awaited | BeforeBoot | Ended | GivenUp));
+    let is_awaited = matches!(history, Some(Awaited | BeforeBoot | Ended | GivenUp));
     let has_policy = policy == Policy::Restart;
     // The owner has removed the policy to keep the subject down, or no boot starts it.
     let is_meant_to_stay_down =
-        policy == Policy::Never && (facts.had_policy || matches!(record, Some(GivenUp | BeforeBoot)));
+        policy == Policy::Never && (facts.had_policy || matches!(history, Some(GivenUp | BeforeBoot)));
     let start_at_most = |limit, next_history| {
-        let may_start = has_policy && starts < limit && record != Some(GivenUp);
+        let may_start = has_policy && starts < limit && history != Some(GivenUp);
         if may_start { (Action::Start, Some(next_history)) } else { (Action::Report, Some(GivenUp)) }
     };
 
     match state {
         // The subject runs, or may run. After a failure, it stays awaited until it has worked for a while.
-        State::Unknown => (Action::Nothing, record.or(Some(Runs))),
-        State::Works if is_awaited && is_settling => (Action::Nothing, Some(Awaited)),
-        State::Young if is_awaited => (Action::KeepReport, Some(Awaited)),
-        State::Works | State::Young => (Action::Nothing, Some(Runs)),
-        State::Faulty(fault) => decide_on_fault(fault, facts),
-        State::Changing if is_awaited => (Action::Report, record),
-        State::Changing => (Action::Nothing, record),
+        SubjectState::Unknown => (Action::Nothing, history.or(Some(Runs))),
+        SubjectState::Works if is_awaited && is_settling => (Action::Nothing, Some(Awaited)),
+        SubjectState::Young if is_awaited => (Action::KeepReport, Some(Awaited)),
+        SubjectState::Works | SubjectState::Young => (Action::Nothing, Some(Runs)),
+        SubjectState::Faulty(fault) => decide_on_fault(fault, facts),
+        SubjectState::Changing if is_awaited => (Action::Report, history),
+        SubjectState::Changing => (Action::Nothing, history),
 
         // A unit has failed. It is started only if the mount may be the cause.
-        State::Failed if is_awaited || (is_settling && record != Some(Unrelated)) => {
+        SubjectState::Failed if is_awaited || (is_settling && history != Some(Unrelated)) => {
             start_at_most(UNIT_STARTS_MAX, Awaited)
         }
-        State::Failed | State::Reset => (Action::Nothing, Some(Unrelated)),
+        SubjectState::Failed | SubjectState::Reset => (Action::Nothing, Some(Unrelated)),
 
         // The subject is down in another way. It is started if keelfs has ended it, or its start has lacked the mount.
         _ if is_meant_to_stay_down => (Action::Nothing, None),
-        _ if record == Some(Ended) && !has_policy => (Action::Report, record),
-        _ if record == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
-        State::NotStarted if has_policy && record.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
-        State::NotStarted if has_policy => (Action::Report, None),
-        State::NotStarted | State::Crashed if is_awaited => (Action::Report, record),
-        State::NotStarted | State::Crashed | State::Stopped => (Action::Nothing, None),
+        _ if history == Some(Ended) && !has_policy => (Action::Report, history),
+        _ if history == Some(Ended) => start_at_most(CONTAINER_STARTS_MAX, Ended),
+        SubjectState::NotStarted if has_policy && history.is_some() => start_at_most(CONTAINER_STARTS_MAX, Awaited),
+        SubjectState::NotStarted if has_policy => (Action::Report, None),
+        SubjectState::NotStarted | SubjectState::Crashed if is_awaited => (Action::Report, history),
+        SubjectState::NotStarted | SubjectState::Crashed | SubjectState::Stopped => (Action::Nothing, None),
     }
 }
 
 /// [`decide`] for a subject that runs with a fault. One with a loss is killed, and any other gets an orderly stop.
-fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
+fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<History>) {
     let action = match (fault, facts.policy) {
         _ if !facts.may_end => Action::Report,
         (Fault::LastingVolume | Fault::DeletedVolume, _) => Action::Report,
@@ -182,20 +182,20 @@ fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<Record>) {
         _ if facts.policy == Policy::Never || facts.starts >= CONTAINER_STARTS_MAX => Action::Report,
         _ => Action::Stop,
     };
-    let record = match (fault, facts.policy) {
-        (Fault::DeletedVolume, _) => Some(Record::Runs),
+    let history = match (fault, facts.policy) {
+        (Fault::DeletedVolume, _) => Some(History::Runs),
         // After a partition, the successor usually runs on another machine, so none is awaited here.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
-        (_, Policy::Supervised | Policy::Disposable) => facts.record,
-        _ if facts.record == Some(Record::Ended) => facts.record,
-        _ => Some(Record::Awaited),
+        (_, Policy::Supervised | Policy::Disposable) => facts.history,
+        _ if facts.history == Some(History::Ended) => facts.history,
+        _ => Some(History::Awaited),
     };
-    (action, record)
+    (action, history)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Action::*, Fault::*, Policy::*, Record::*, State::*, *};
+    use super::{Action::*, Fault::*, History::*, Policy::*, SubjectState::*, *};
 
     #[test]
     fn each_situation_has_its_action() {
@@ -203,12 +203,12 @@ mod tests {
             state,
             policy,
             had_policy: false,
-            record: None,
+            history: None,
             may_end: true,
             starts: 0,
             is_settling: false,
         };
-        let of = |record, state, policy| Facts { record: Some(record), ..new(state, policy) };
+        let of = |history, state, policy| Facts { history: Some(history), ..new(state, policy) };
         let settling = |facts| Facts { is_settling: true, ..facts };
         let tried = |starts, facts| Facts { starts, ..facts };
         let updated = |facts| Facts { had_policy: true, ..facts };
@@ -257,8 +257,8 @@ mod tests {
             ("a unit was reset", of(GivenUp, Reset, Restart), Nothing, Some(Unrelated)),
             ("a unit had failed before", settling(of(Unrelated, Failed, Restart)), Nothing, Some(Unrelated)),
         ];
-        for (situation, facts, action, record) in table {
-            assert_eq!(decide(facts), (action, record), "{situation}");
+        for (situation, facts, action, history) in table {
+            assert_eq!(decide(facts), (action, history), "{situation}");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The way depends on who supervises the subject. systemd restarts a service. A plain container is stopped and started
 //! through its engine. A container of Swarm or Kubernetes is only killed, and its supervisor creates a successor.
 
-use super::rules::{Action, Fault, Policy, State};
+use super::rules::{Action, Fault, Policy, SubjectState};
 use crate::machine::console::shell_word;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::engines::{Container, Engine};
@@ -15,7 +15,7 @@ use std::time::SystemTime;
 
 /// Identifies a subject by something that stays the same over a restart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Key {
+pub enum SubjectKey {
     /// A unit of systemd, by its name. This includes a container that the unit creates at each start.
     Unit(String),
     /// A container that its engine starts again, by its id.
@@ -29,10 +29,10 @@ pub enum Key {
 
 /// A subject as one check has found it.
 pub struct Subject {
-    pub key: Key,
+    pub key: SubjectKey,
     /// The name for messages, such as `service backup.service`.
     pub name: String,
-    pub state: State,
+    pub state: SubjectState,
     pub policy: Policy,
     /// Whether the subject runs, and is neither paused nor possibly exempt.
     pub may_end: bool,
@@ -43,7 +43,7 @@ pub struct Subject {
 }
 
 /// The result of a stop or a kill.
-pub enum Ending {
+pub enum EndOutcome {
     /// The subject has ended, and was not started again.
     Ended,
     /// systemd restarts the unit. The jobs with these names had to end too, and are not repeated.
@@ -55,17 +55,22 @@ pub enum Ending {
 }
 
 impl Subject {
-    pub fn new(key: Key, state: State, workload: Option<Workload>, container: Option<Container>) -> Subject {
+    pub fn new(
+        key: SubjectKey,
+        state: SubjectState,
+        workload: Option<Workload>,
+        container: Option<Container>,
+    ) -> Subject {
         let name = match (&key, &container, &workload) {
-            (Key::Unit(unit), ..) => format!("service {unit}"),
+            (SubjectKey::Unit(unit), ..) => format!("service {unit}"),
             (_, Some(container), _) => container.to_string(),
             (_, _, Some(workload)) => workload.to_string(),
-            (Key::Container(_, id), ..) => format!("container {id}"),
-            (Key::SwarmService(service), ..) => format!("a task of the Swarm service {service}"),
-            (Key::Volumes(volumes), ..) => format!("the container that used {volumes}"),
+            (SubjectKey::Container(_, id), ..) => format!("container {id}"),
+            (SubjectKey::SwarmService(service), ..) => format!("a task of the Swarm service {service}"),
+            (SubjectKey::Volumes(volumes), ..) => format!("the container that used {volumes}"),
         };
         let policy = match (&key, &container) {
-            (Key::Unit(_), _) => Policy::Restart,
+            (SubjectKey::Unit(_), _) => Policy::Restart,
             (_, Some(container)) => policy_of(container),
             _ => Policy::Supervised,
         };
@@ -75,14 +80,14 @@ impl Subject {
     }
 
     /// Stops the subject if the action is [`Action::Stop`], and kills it otherwise.
-    pub fn end(&self, action: Action) -> ExitResult<Ending> {
+    pub fn end(&self, action: Action) -> ExitResult<EndOutcome> {
         match (&self.key, &self.container) {
-            (Key::Unit(unit), _) if self.policy == Policy::Restart => return self.restart_unit(unit, action),
-            (Key::Unit(_), _) => self.kill_processes()?,
+            (SubjectKey::Unit(unit), _) if self.policy == Policy::Restart => return self.restart_unit(unit, action),
+            (SubjectKey::Unit(_), _) => self.kill_processes()?,
             (_, Some(container)) if self.policy != Policy::Supervised => return self.end_container(container, action),
             _ => self.kill_processes()?,
         }
-        Ok(Ending::Ended)
+        Ok(EndOutcome::Ended)
     }
 
     fn kill_processes(&self) -> ExitResult {
@@ -91,7 +96,7 @@ impl Subject {
     }
 
     /// Has systemd restart a unit, together with the units that depend on it.
-    fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<Ending> {
+    fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<EndOutcome> {
         // List the dependents before the kill, upon which systemd stops those that are bound to the unit. The kill
         // matters more than they do, so an error here is returned only afterwards.
         let dependents = abort_dependent_jobs(unit);
@@ -103,11 +108,11 @@ impl Subject {
         };
         let Dependents { aborted_jobs, to_restart } = dependents?;
         units::begin(verb, &Vec::from_iter(to_restart.iter().map(String::as_str)))?;
-        Ok(Ending::WithJobs(aborted_jobs))
+        Ok(EndOutcome::WithJobs(aborted_jobs))
     }
 
     /// Ends a container through its engine, and starts it again at once if that is safe.
-    fn end_container(&self, container: &Container, action: Action) -> ExitResult<Ending> {
+    fn end_container(&self, container: &Container, action: Action) -> ExitResult<EndOutcome> {
         let begun = SystemTime::now();
         let is_stop = action == Action::Stop;
         if is_stop {
@@ -117,19 +122,19 @@ impl Subject {
         }
         let own_stops = usize::from(is_stop);
         if container.stops_since(begun) > own_stops {
-            return Ok(Ending::ByOwner);
+            return Ok(EndOutcome::ByOwner);
         }
 
         // A named volume stays dead until its last user has ended. So its users start at the next check.
         if container.needs_others || self.policy != Policy::Restart {
-            return Ok(Ending::Ended);
+            return Ok(EndOutcome::Ended);
         }
-        Ok(container.start().map_or(Ending::Ended, |()| Ending::Restarted))
+        Ok(container.start().map_or(EndOutcome::Ended, |()| EndOutcome::Restarted))
     }
 
     pub fn start(&self) -> ExitResult {
         match (&self.key, &self.container) {
-            (Key::Unit(unit), _) => units::begin_anew(unit),
+            (SubjectKey::Unit(unit), _) => units::begin_anew(unit),
             (_, Some(container)) => container.start(),
             (_, None) => Ok(()),
         }
@@ -138,45 +143,47 @@ impl Subject {
     /// What is wrong with the subject, as the words that follow its name in a sentence.
     pub fn trouble(&self) -> &'static str {
         match self.state {
-            State::Faulty(Fault::Loss(harm)) => harm.describe(),
-            State::Faulty(Fault::Volume | Fault::LastingVolume) => "does not see the live mount",
-            State::Faulty(Fault::DeletedVolume) => "has a volume that was deleted or replaced",
-            State::Faulty(Fault::Namespace) => "has lost the network or another namespace that it shares",
+            SubjectState::Faulty(Fault::Loss(harm)) => harm.describe(),
+            SubjectState::Faulty(Fault::Volume | Fault::LastingVolume) => "does not see the live mount",
+            SubjectState::Faulty(Fault::DeletedVolume) => "has a volume that was deleted or replaced",
+            SubjectState::Faulty(Fault::Namespace) => "has lost the network or another namespace that it shares",
             _ => "has not come back",
         }
     }
 
     /// The line for `keelfs status`: what is wrong, and after a semicolon what to do.
     pub fn problem(&self, action: Action) -> String {
-        let is_under_way = action.starts_or_ends() || self.state == State::Changing;
+        let is_under_way = action.starts_or_ends() || self.state == SubjectState::Changing;
         let preface = if is_under_way { "a restart is under way. If this lasts, " } else { "" };
         format!("{} {}; {preface}{}", self.name, self.trouble(), self.advice())
     }
 
     fn advice(&self) -> String {
         let advice = match (&self.key, &self.container) {
-            (Key::Unit(unit), _) => {
+            (SubjectKey::Unit(unit), _) => {
                 let unit = shell_word(unit.as_ref());
                 format!("run `systemctl reset-failed {unit}; systemctl restart {unit}`")
             }
-            (Key::SwarmService(service), _) => format!("run `docker service update --force {service}` on a manager"),
-            (Key::Container(..), Some(container)) => match self.state {
-                State::Changing => format!("see `{}`", container.command_line("logs")),
-                State::Faulty(_) if container.status == "paused" => {
+            (SubjectKey::SwarmService(service), _) => {
+                format!("run `docker service update --force {service}` on a manager")
+            }
+            (SubjectKey::Container(..), Some(container)) => match self.state {
+                SubjectState::Changing => format!("see `{}`", container.command_line("logs")),
+                SubjectState::Faulty(_) if container.status == "paused" => {
                     format!("run `{} && {}`", container.command_line("unpause"), container.command_line("restart"))
                 }
-                State::Faulty(_) => format!("run `{}`", container.command_line("restart")),
+                SubjectState::Faulty(_) => format!("run `{}`", container.command_line("restart")),
                 _ => format!("run `{}`, or remove it", container.command_line("start")),
             },
-            (Key::Container(Engine::Docker, _), None) if self.workload.is_some() => {
+            (SubjectKey::Container(Engine::Docker, _), None) if self.workload.is_some() => {
                 "Docker does not answer: run `systemctl start docker`".into()
             }
             _ if self.workload.is_some() => "have its supervisor replace it, as with `kubectl delete pod`".into(),
             _ => "start it again, unless it now runs on another machine".into(),
         };
         match self.state {
-            State::Faulty(Fault::LastingVolume) => format!("mount the source of its volume again, and {advice}"),
-            State::Faulty(Fault::DeletedVolume) => format!("restore the volume if it is missing, and {advice}"),
+            SubjectState::Faulty(Fault::LastingVolume) => format!("mount the source of its volume again, and {advice}"),
+            SubjectState::Faulty(Fault::DeletedVolume) => format!("restore the volume if it is missing, and {advice}"),
             _ => advice,
         }
     }

@@ -3,7 +3,7 @@
 //! The loop runs in a thread of its own, because it waits for engines and systemd. From there it asks the mount's proxy
 //! about the cluster, and leaves its [`Findings`] for the task that reports them to the cluster.
 
-use super::rules::{Action, Fault, State};
+use super::rules::{Action, Fault, SubjectState};
 use super::subject::Subject;
 use crate::client::Client;
 use crate::fs::{Answer, Harm, HitProgram, Ino, Query, Refusal};
@@ -32,7 +32,7 @@ pub struct Findings {
 }
 
 /// The mount that this process serves.
-pub struct Watched {
+pub struct WatchedMount {
     pub path: PathBuf,
     pub device: Device,
     /// Whether the mount has the option `restart`.
@@ -44,7 +44,7 @@ pub struct Watched {
     pub findings: Weak<Mutex<Findings>>,
 }
 
-impl Watched {
+impl WatchedMount {
     /// The workloads with a process that the mount has fenced, and what each has lost.
     pub fn fenced(&self) -> BTreeMap<Workload, Harm> {
         let processes = self.fences.processes().into_iter();
@@ -93,8 +93,8 @@ impl Watched {
         let verb = if action == Action::Kill { "killed" } else { "stopped" };
         tracing::warn!("{verb} {} for a restart: it {}", subject.name, subject.trouble());
         let harm = match subject.state {
-            State::Faulty(Fault::Loss(harm)) => harm,
-            State::Faulty(Fault::Volume) => Harm::DeadMount,
+            SubjectState::Faulty(Fault::Loss(harm)) => harm,
+            SubjectState::Faulty(Fault::Volume) => Harm::DeadMount,
             _ => return,
         };
         self.update_findings(|findings| findings.restarted.push(HitProgram { name: subject.name.clone(), harm }));

@@ -10,14 +10,14 @@
 //!
 //! Nothing here sends a request to a live mount.
 
-use super::memory::Records;
-use super::rules::{Fault, Policy, Record, State};
-use super::subject::{Key, Subject};
+use super::history_file::Histories;
+use super::rules::{Fault, History, Policy, SubjectState};
+use super::subject::{Subject, SubjectKey};
 use crate::fs::{Harm, Ino};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::engines::{Container, Engine};
 use crate::machine::host::fstab::FstabLine;
-use crate::machine::host::mount_table::{Device, LocalView, Table};
+use crate::machine::host::mount_table::{Device, LocalView, MountTable};
 use crate::machine::host::units::{self, Unit};
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::host::{containers, manager, swarm};
@@ -35,7 +35,7 @@ const SUCCESSOR_TIME: Duration = Duration::from_secs(60 * 60);
 const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];
 
 /// Finds the subjects for one check. The fields are what the loop knows about its mount.
-pub struct Survey<'a> {
+pub struct Discovery<'a> {
     /// The mount point, and the device of the live mount.
     pub path: &'a Path,
     pub device: Device,
@@ -51,9 +51,9 @@ pub struct Survey<'a> {
     pub fenced: BTreeMap<Workload, Harm>,
     /// Asks the cluster whether an inode has been deleted.
     pub is_deleted: &'a dyn Fn(Ino) -> bool,
-    pub records: &'a Records,
+    pub histories: &'a Histories,
     /// The containers that keelfs has ended and not yet started.
-    pub owed: &'a BTreeMap<Key, PendingStart>,
+    pub pending_starts: &'a BTreeMap<SubjectKey, PendingStart>,
 }
 
 /// A container that keelfs has ended, and must start again.
@@ -89,7 +89,7 @@ impl Inventory {
     }
 }
 
-impl Survey<'_> {
+impl Discovery<'_> {
     /// Returns all subjects, and why some may be missing, if an engine or systemd has not answered.
     pub fn subjects(&self) -> (Vec<Subject>, Option<ExitError>) {
         // The workloads are listed first, so that the engines know each of them.
@@ -119,7 +119,7 @@ impl Survey<'_> {
         let table = workloads::table_of(pid);
         let volumes = self.volumes_in(&table);
         let container = inventory.containers.iter().find(|container| workload.container_id() == Some(&container.id));
-        let key = self.key_of(workload, container).unwrap_or(Key::Volumes(volumes.clone()));
+        let key = self.key_of(workload, container).unwrap_or(SubjectKey::Volumes(volumes.clone()));
 
         // A container also depends on the mount if it shares a namespace of a user of the mount, its provider.
         let is_provider = |other: &&Container| container.is_some_and(|own| own.joins(other)) && self.is_user(other);
@@ -130,29 +130,29 @@ impl Survey<'_> {
         let fault = self.fault_of(workload, &key, &table, search).or(has_old_namespace.then_some(Fault::Namespace));
         let state = match fault {
             None if !may_use_mount => return None,
-            _ if container.is_some_and(|container| !container.runs()) => State::Changing,
-            Some(fault) => State::Faulty(fault),
+            _ if container.is_some_and(|container| !container.runs()) => SubjectState::Changing,
+            Some(fault) => SubjectState::Faulty(fault),
             None if workload.is_paused() => return None,
-            None if self.has_deleted_volume(pid) => State::Faulty(Fault::DeletedVolume),
-            None if since_boot() >= began + STABLE_TIME => State::Works,
+            None if self.has_deleted_volume(pid) => SubjectState::Faulty(Fault::DeletedVolume),
+            None if since_boot() >= began + STABLE_TIME => SubjectState::Works,
             // While a container starts, it still has the mounts of the host, which would pass for its volumes.
-            None if matches!(key, Key::Volumes(_)) && !self.records.contains_key(&key) => return None,
-            None => State::Young,
+            None if matches!(key, SubjectKey::Volumes(_)) && !self.histories.contains_key(&key) => return None,
+            None => SubjectState::Young,
         };
         let mut subject = Subject::new(key, state, Some(workload.clone()), container.cloned());
 
         // Only its engine knows whether a container is exempt. So one whose engine has not answered is never ended.
-        let is_unlisted_container = container.is_none() && workload.unit().is_none();
-        let lacks_answer = inventory.failure.is_some() || matches!(subject.key, Key::Container(..));
-        if is_unlisted_container && lacks_answer {
+        let is_unknown_container = container.is_none() && workload.unit().is_none();
+        let lacks_answer = inventory.failure.is_some() || matches!(subject.key, SubjectKey::Container(..));
+        if is_unknown_container && lacks_answer {
             subject.may_end = false;
         }
         Some(subject)
     }
 
     /// The directories of the live mount and its predecessors that this table has, sorted and separated by commas.
-    fn volumes_in(&self, table: &Table) -> String {
-        let Table(entries) = table;
+    fn volumes_in(&self, table: &MountTable) -> String {
+        let MountTable(entries) = table;
         let mounts = entries.iter().filter(|mount| mount.is_ours() && self.devices.contains(&mount.device));
         let directories: BTreeSet<_> = mounts.map(|mount| mount.root.to_string_lossy()).collect();
         Vec::from_iter(directories).join(", ")
@@ -163,21 +163,28 @@ impl Survey<'_> {
     }
 
     /// The key of a running workload. `None`: only its volumes stay the same over a restart.
-    fn key_of(&self, workload: &Workload, container: Option<&Container>) -> Option<Key> {
-        let is_own = |key: &&Key| matches!(key, Key::Container(_, id) if workload.container_id() == Some(id));
+    fn key_of(&self, workload: &Workload, container: Option<&Container>) -> Option<SubjectKey> {
+        let is_own =
+            |key: &&SubjectKey| matches!(key, SubjectKey::Container(_, id) if workload.container_id() == Some(id));
         match (container, workload.unit()) {
             (Some(container), _) => key_of_container(container),
-            (None, Some(unit)) => Some(Key::Unit(unit.into())),
+            (None, Some(unit)) => Some(SubjectKey::Unit(unit.into())),
             // No engine has listed the container. With `live-restore`, containers outlive Docker.
             (None, None) if manager::has_systemd() && workload.is_of_docker() => {
-                Some(Key::Container(Engine::Docker, workload.container_id()?.into()))
+                Some(SubjectKey::Container(Engine::Docker, workload.container_id()?.into()))
             }
-            (None, None) => self.records.keys().find(is_own).cloned(),
+            (None, None) => self.histories.keys().find(is_own).cloned(),
         }
     }
 
     /// What a running workload has lost, or wrongly sees in place of the live mount. `table` has its mounts.
-    fn fault_of(&self, workload: &Workload, key: &Key, table: &Table, search: &mut Search) -> Option<Fault> {
+    fn fault_of(
+        &self,
+        workload: &Workload,
+        key: &SubjectKey,
+        table: &MountTable,
+        search: &mut Search,
+    ) -> Option<Fault> {
         if let Some(harm) = self.fenced.get(workload) {
             return Some(Fault::Loss(*harm));
         }
@@ -193,7 +200,7 @@ impl Survey<'_> {
         let has_wrong_volume = sees_local_directory || search.has_dead_volume(workload.main_process()?);
 
         // Find the processes that hold a dead mount. Their files take long to read, so this needs a suspicion.
-        let is_suspect = has_wrong_volume || self.is_settling || self.records.get(key) == Some(&Record::Awaited);
+        let is_suspect = has_wrong_volume || self.is_settling || self.histories.get(key) == Some(&History::Awaited);
         let mut affected = if is_suspect { workload.processes() } else { Vec::new() };
         affected.retain(|pid| search.is_hit(*pid));
 
@@ -211,7 +218,7 @@ impl Survey<'_> {
     /// Whether a container uses the mount: it has a history, or it has been started with a source in the mount. The
     /// sources matter if the last mount was of a release that kept no histories.
     fn is_user(&self, container: &Container) -> bool {
-        let has_history = key_of_container(container).is_some_and(|key| self.records.contains_key(&key));
+        let has_history = key_of_container(container).is_some_and(|key| self.histories.contains_key(&key));
         let mut points = self.binds.iter().map(|bind| &*bind.target).chain([self.path]);
         has_history || (container.status != "created" && points.any(|point| container.has_source_in(point)))
     }
@@ -220,28 +227,30 @@ impl Survey<'_> {
     /// engine starts again.
     fn not_running(&self, container: &Container) -> Option<Subject> {
         let key = key_of_container(container)?;
-        if !matches!(key, Key::Container(..)) || !self.is_user(container) {
+        if !matches!(key, SubjectKey::Container(..)) || !self.is_user(container) {
             return None;
         }
 
-        let record = self.records.get(&key).copied();
-        let has_booted = record == Some(Record::BeforeBoot);
+        let history = self.histories.get(&key).copied();
+        let has_booted = history == Some(History::BeforeBoot);
         let state = match &*container.status {
             // Without cgroup v2, or if it contains a node or a mount, a running container is no workload.
-            "running" | "paused" => State::Unknown,
+            "running" | "paused" => SubjectState::Unknown,
             // A job that its restart policy repeats after each success.
-            "restarting" if container.exit_code == 0 => State::Works,
-            "restarting" | "stopping" | "removing" => State::Changing,
+            "restarting" if container.exit_code == 0 => SubjectState::Works,
+            "restarting" | "stopping" | "removing" => SubjectState::Changing,
             // The last stop may have been that of keelfs, so it does not show that the owner wants the container down.
-            _ if record == Some(Record::GivenUp) => State::Crashed,
-            _ if record == Some(Record::Awaited) && container.has_missed_restart => State::NotStarted,
-            _ if container.may_have_lacked_volume && !container.is_stopped_by_user => State::NotStarted,
-            _ if container.has_error => State::Crashed,
+            _ if history == Some(History::GivenUp) => SubjectState::Crashed,
+            _ if history == Some(History::Awaited) && container.has_missed_restart => SubjectState::NotStarted,
+            _ if container.may_have_lacked_volume && !container.is_stopped_by_user => SubjectState::NotStarted,
+            _ if container.has_error => SubjectState::Crashed,
             // Docker applies the restart policies at boot. Podman does not, and forgets who has stopped a container.
-            _ if has_booted && container.engine == Engine::Podman => State::Crashed,
-            _ if has_booted => State::Stopped,
-            _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => State::Stopped,
-            _ => State::Crashed,
+            _ if has_booted && container.engine == Engine::Podman => SubjectState::Crashed,
+            _ if has_booted => SubjectState::Stopped,
+            _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => {
+                SubjectState::Stopped
+            }
+            _ => SubjectState::Crashed,
         };
         Some(Subject::new(key, state, None, Some(container.clone())))
     }
@@ -255,7 +264,7 @@ impl Survey<'_> {
         let names = self.unit_names(subjects)?;
         let has_any_failed = units::has_any_failed();
         for unit in units::show(&names)? {
-            let key = Key::Unit(unit.name.clone());
+            let key = SubjectKey::Unit(unit.name.clone());
             // An inactive job may be started: if a unit that it requires has failed, the job has not begun.
             let is_begun_job = unit.is_unfinished_job() && unit.state != "inactive";
             let mut policy = if is_begun_job { Policy::Never } else { Policy::Restart };
@@ -267,8 +276,8 @@ impl Survey<'_> {
             }
 
             let state = self.state_of_unit(&unit, &key, has_any_failed)?;
-            // The start of a failed job must not repeat a job that has failed, be it this one or a required one.
-            if state == State::Failed && unit.is_job {
+            // A start must not repeat a job that has failed: neither this one, nor one that it requires.
+            if state == SubjectState::Failed && unit.is_job {
                 let failed = units::failed_with_required(&unit.name)?;
                 if failed.iter().any(|other| other.is_job) {
                     policy = Policy::Never;
@@ -286,8 +295,8 @@ impl Survey<'_> {
         for bind in self.binds {
             names.insert(manager::mount_unit(&bind.target)?);
         }
-        for key in self.records.keys().chain(subjects.iter().map(|subject| &subject.key)) {
-            if let Key::Unit(name) = key {
+        for key in self.histories.keys().chain(subjects.iter().map(|subject| &subject.key)) {
+            if let SubjectKey::Unit(name) = key {
                 names.insert(name.clone());
             }
         }
@@ -295,29 +304,29 @@ impl Survey<'_> {
     }
 
     /// The state of a unit that is not a running subject. `has_any_failed`: some unit of the machine has failed.
-    fn state_of_unit(&self, unit: &Unit, key: &Key, has_any_failed: bool) -> ExitResult<State> {
+    fn state_of_unit(&self, unit: &Unit, key: &SubjectKey, has_any_failed: bool) -> ExitResult<SubjectState> {
         // The journal is asked only if there is a sign of a failure.
-        let may_have_failed = has_any_failed || self.is_settling || self.records.contains_key(key);
-        let is_given_up = self.records.get(key) == Some(&Record::GivenUp);
+        let may_have_failed = has_any_failed || self.is_settling || self.histories.contains_key(key);
+        let is_given_up = self.histories.get(key) == Some(&History::GivenUp);
         Ok(match &*unit.state {
-            "activating" if unit.repeats_after_success => State::Works,
-            "activating" | "deactivating" => State::Changing,
-            "failed" if is_given_up => State::Failed,
-            "inactive" if is_given_up && units::failed_with_required(&unit.name)?.is_empty() => State::Reset,
-            "failed" | "inactive" if may_have_failed && units::is_down_against_orders(unit)? => State::Failed,
-            _ => State::Stopped,
+            "activating" if unit.repeats_after_success => SubjectState::Works,
+            "activating" | "deactivating" => SubjectState::Changing,
+            "failed" if is_given_up => SubjectState::Failed,
+            "inactive" if is_given_up && units::failed_with_required(&unit.name)?.is_empty() => SubjectState::Reset,
+            "failed" | "inactive" if may_have_failed && units::is_down_against_orders(unit)? => SubjectState::Failed,
+            _ => SubjectState::Stopped,
         })
     }
 
     /// Adds the subjects that have a history, but were not found. `are_units_known`: systemd has answered.
     fn add_missing(&self, subjects: &mut Vec<Subject>, inventory: &Inventory, are_units_known: bool) {
-        for (key, record) in self.records {
+        for (key, history) in self.histories {
             if subjects.iter().any(|subject| subject.key == *key) {
                 continue;
             }
-            let Some(state) = self.state_of_missing(key, *record, inventory, are_units_known) else { continue };
+            let Some(state) = self.state_of_missing(key, *history, inventory, are_units_known) else { continue };
             let mut subject = Subject::new(key.clone(), state, None, None);
-            if let Some(PendingStart { name, .. }) = self.owed.get(key) {
+            if let Some(PendingStart { name, .. }) = self.pending_starts.get(key) {
                 subject.name = format!("the deleted container {name}");
             }
             subjects.push(subject);
@@ -327,39 +336,43 @@ impl Survey<'_> {
     /// The state of a subject that was not found. `None`: forget the subject.
     fn state_of_missing(
         &self,
-        key: &Key,
-        record: Record,
+        key: &SubjectKey,
+        history: History,
         inventory: &Inventory,
         are_units_known: bool,
-    ) -> Option<State> {
+    ) -> Option<SubjectState> {
         let is_recent = since_boot().saturating_sub(self.repaired) < SUCCESSOR_TIME;
         match key {
-            Key::Unit(_) => (!are_units_known).then_some(State::Unknown),
-            Key::Container(engine, _) if !inventory.engines.contains(engine) => Some(State::Unknown),
+            SubjectKey::Unit(_) => (!are_units_known).then_some(SubjectState::Unknown),
+            SubjectKey::Container(engine, _) if !inventory.engines.contains(engine) => Some(SubjectState::Unknown),
             // The container is paused, or has started or ended during this check.
-            Key::Container(_, id) if inventory.containers.iter().any(|known| known.id == *id) => Some(State::Unknown),
+            SubjectKey::Container(_, id) if inventory.containers.iter().any(|known| known.id == *id) => {
+                Some(SubjectState::Unknown)
+            }
             // The container was deleted. If keelfs has ended it, an unknown supervisor may have done that, and should
             // create a successor with the same name.
-            Key::Container(..) => {
-                let PendingStart { name, ended } = self.owed.get(key)?;
+            SubjectKey::Container(..) => {
+                let PendingStart { name, ended } = self.pending_starts.get(key)?;
                 let has_successor = inventory.containers.iter().any(|container| container.name == *name);
-                (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(State::Crashed)
+                (!has_successor && ended.elapsed() < SUCCESSOR_TIME).then_some(SubjectState::Crashed)
             }
             // A container of another supervisor may end at any time. It is missed only after a failure of the mount.
-            _ if record == Record::Runs => None,
-            Key::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(State::Unknown),
-            Key::SwarmService(service) => swarm::lacks_tasks(service).unwrap_or(is_recent).then_some(State::Crashed),
-            Key::Volumes(_) => is_recent.then_some(State::Crashed),
+            _ if history == History::Runs => None,
+            SubjectKey::SwarmService(_) if !inventory.engines.contains(&Engine::Docker) => Some(SubjectState::Unknown),
+            SubjectKey::SwarmService(service) => {
+                swarm::lacks_tasks(service).unwrap_or(is_recent).then_some(SubjectState::Crashed)
+            }
+            SubjectKey::Volumes(_) => is_recent.then_some(SubjectState::Crashed),
         }
     }
 }
 
 /// The key of a container that an engine has listed. `None`: only its volumes stay the same over a restart.
-fn key_of_container(container: &Container) -> Option<Key> {
+fn key_of_container(container: &Container) -> Option<SubjectKey> {
     match container {
-        Container { unit: Some(unit), .. } => Some(Key::Unit(unit.clone())),
-        Container { swarm_service: Some(service), .. } => Some(Key::SwarmService(service.clone())),
+        Container { unit: Some(unit), .. } => Some(SubjectKey::Unit(unit.clone())),
+        Container { swarm_service: Some(service), .. } => Some(SubjectKey::SwarmService(service.clone())),
         Container { is_supervised: true, .. } | Container { is_deleted_by_stop: true, .. } => None,
-        _ => Some(Key::Container(container.engine, container.id.clone())),
+        _ => Some(SubjectKey::Container(container.engine, container.id.clone())),
     }
 }

@@ -3,8 +3,8 @@
 //! When a mount is killed, its containers may crash before the next mount runs. Only this file then says that they were
 //! running, and so should run again. Other releases read the file too, so its JSON must not change.
 
-use super::rules::Record;
-use super::subject::Key;
+use super::rules::History;
+use super::subject::SubjectKey;
 use crate::durable;
 use crate::proc;
 use serde::{Deserialize, Serialize};
@@ -16,49 +16,49 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub const DIRECTORY: &str = "/var/lib/keelfs-containers";
 
-pub type Records = BTreeMap<Key, Record>;
+pub type Histories = BTreeMap<SubjectKey, History>;
 
 /// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
     /// The id of the boot during which the file was written.
     boot: String,
-    records: Vec<(Key, Record)>,
+    records: Vec<(SubjectKey, History)>,
 }
 
-pub fn save(point: &Path, records: &Records) -> io::Result<()> {
-    let stored = Stored { boot: proc::boot_id(), records: Vec::from_iter(records.clone()) };
+pub fn save(point: &Path, histories: &Histories) -> io::Result<()> {
+    let stored = Stored { boot: proc::boot_id(), records: Vec::from_iter(histories.clone()) };
     fs::create_dir_all(DIRECTORY)?;
     durable::replace(&file_of(point), &serde_json::to_vec(&stored)?, 0o600)
 }
 
 /// The histories with which a new mount at this point begins. Empty if the file is missing or damaged.
-pub fn inherit(point: &Path) -> Records {
+pub fn inherit(point: &Path) -> Histories {
     parse(&fs::read(file_of(point)).unwrap_or_default(), &proc::boot_id())
 }
 
-fn parse(bytes: &[u8], boot: &str) -> Records {
+fn parse(bytes: &[u8], boot: &str) -> Histories {
     let stored: Stored = serde_json::from_slice(bytes).unwrap_or_default();
     let has_booted = stored.boot != boot;
-    let mut inherited = Records::new();
-    for (key, record) in stored.records {
-        if let Some(record) = inherited_history(&key, record, has_booted) {
-            inherited.insert(key, record);
+    let mut inherited = Histories::new();
+    for (key, history) in stored.records {
+        if let Some(history) = inherited_history(&key, history, has_booted) {
+            inherited.insert(key, history);
         }
     }
     inherited
 }
 
 /// What a history of the former mount means to the new one. `None`: the subject is forgotten.
-fn inherited_history(key: &Key, record: Record, has_booted: bool) -> Option<Record> {
-    match (key, record) {
+fn inherited_history(key: &SubjectKey, history: History, has_booted: bool) -> Option<History> {
+    match (key, history) {
         // Other supervisors move their containers away from a machine that is down.
-        (Key::SwarmService(_) | Key::Volumes(_), _) | (_, Record::Unrelated) if has_booted => None,
-        (Key::Unit(_), Record::GivenUp) if has_booted => None,
-        (Key::Container(..), Record::Runs | Record::Awaited) if has_booted => Some(Record::BeforeBoot),
+        (SubjectKey::SwarmService(_) | SubjectKey::Volumes(_), _) | (_, History::Unrelated) if has_booted => None,
+        (SubjectKey::Unit(_), History::GivenUp) if has_booted => None,
+        (SubjectKey::Container(..), History::Runs | History::Awaited) if has_booted => Some(History::BeforeBoot),
         // What ran on the former mount must be seen to work on the new one.
-        (_, Record::Runs) => Some(Record::Awaited),
-        _ => Some(record),
+        (_, History::Runs) => Some(History::Awaited),
+        _ => Some(history),
     }
 }
 
@@ -68,7 +68,7 @@ fn file_of(point: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::{Record::*, *};
+    use super::{History::*, *};
 
     #[test]
     fn the_file_of_release_0_8_is_inherited() {
