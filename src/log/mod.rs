@@ -99,11 +99,11 @@ struct Runner {
     thread: Option<JoinHandle<()>>,
     pumped: Mutex<Option<Writer>>,
     /// Held while a snapshot is written or opened. Snapshots, reclaims and the reserve do not wait for each other.
-    snapshots: Mutex<()>,
+    snapshot_lock: Mutex<()>,
     /// The newest snapshot. `None` if there is none, or if its file must be checked first.
-    newest: Mutex<Option<SnapshotId>>,
-    reclaims: Mutex<()>,
-    replenishes: Mutex<()>,
+    newest_snapshot: Mutex<Option<SnapshotId>>,
+    reclaim_lock: Mutex<()>,
+    replenish_lock: Mutex<()>,
 }
 
 impl Drop for Runner {
@@ -180,10 +180,10 @@ impl Log {
             shared: shared.clone(),
             thread,
             pumped: Mutex::new(pumped),
-            snapshots: Mutex::new(()),
-            newest: Mutex::new(None),
-            reclaims: Mutex::new(()),
-            replenishes: Mutex::new(()),
+            snapshot_lock: Mutex::new(()),
+            newest_snapshot: Mutex::new(None),
+            reclaim_lock: Mutex::new(()),
+            replenish_lock: Mutex::new(()),
         };
         Ok(Log { shared, runner: Arc::new(runner) })
     }
@@ -335,7 +335,7 @@ impl Log {
     /// Whether a body from a peer is stored for this entry ([`Log::import_body`]).
     pub fn has_import(&self, index: u64) -> bool {
         let body = self.shared.memory.lock().index.body(index);
-        body.is_some_and(|body| body.kind == segment::format::Kind::Import)
+        body.is_some_and(|body| body.kind == segment::format::RecordKind::Import)
     }
 
     /// Length of the body of this entry in bytes; `None` if [`Log::has_body`] is false.
@@ -406,7 +406,7 @@ impl Log {
 
     /// Complete the reserve as far as the disk has space. Does not wait for a reclaim in progress.
     pub fn replenish(&self) -> Result<(), StorageError> {
-        let _one_at_a_time = self.runner.replenishes.lock();
+        let _one_at_a_time = self.runner.replenish_lock.lock();
         self.shared.replenish()
     }
 

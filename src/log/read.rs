@@ -9,11 +9,11 @@ use super::entry::{Body, Entry, EntryId};
 use super::error::StorageError;
 use super::memory::index::BodyPosition;
 use super::memory::queue::{Memory, Shared};
-use super::segment::format::{Kind, LARGE_BODY_BYTES, Position, corrupt_block};
+use super::segment::format::{LARGE_BODY_BYTES, Position, RecordKind, corrupt_block};
 use super::segment::{Segment, segment_name};
 
 /// The source of an entry.
-enum Source {
+enum EntrySource {
     Memory(Bytes, Bytes),
     Disk(Arc<Segment>, Position),
 }
@@ -39,19 +39,25 @@ impl Shared {
         }
     }
 
-    fn plan(&self, from: u64, to: u64, bytes_max: usize, bodies: bool) -> Result<Vec<(EntryId, Source)>, StorageError> {
+    fn plan(
+        &self,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+        bodies: bool,
+    ) -> Result<Vec<(EntryId, EntrySource)>, StorageError> {
         let memory = self.memory.lock();
         let mut plan = Vec::new();
         let mut bytes = 0usize;
         for index in from.max(memory.index.first())..to.min(memory.index.next()) {
             let (Some(slot), Some(id)) = (memory.index.slot(index), memory.index.id(index)) else { break };
-            bytes += slot.position.command as usize + if bodies { slot.position.body as usize } else { 0 };
+            bytes += slot.position.command_bytes as usize + if bodies { slot.position.body_bytes as usize } else { 0 };
             if bytes > bytes_max && !plan.is_empty() {
                 break;
             }
             let source = match memory.cache.get(index) {
-                Some(cached) => Source::Memory(cached.command.clone(), cached.body.clone()),
-                None => Source::Disk(self.segment(&memory, &slot.position, index)?, slot.position),
+                Some(cached) => EntrySource::Memory(cached.command.clone(), cached.body.clone()),
+                None => EntrySource::Disk(self.segment(&memory, &slot.position, index)?, slot.position),
             };
             plan.push((id, source));
         }
@@ -67,18 +73,18 @@ impl Shared {
         })
     }
 
-    fn read_entry(&self, id: EntryId, source: Source, with_body: bool) -> Result<Entry, StorageError> {
+    fn read_entry(&self, id: EntryId, source: EntrySource, with_body: bool) -> Result<Entry, StorageError> {
         match source {
-            Source::Memory(command, body) => {
+            EntrySource::Memory(command, body) => {
                 let body = if with_body { Body::Bytes(body) } else { Body::Absent(body.len() as u32) };
                 Ok(Entry { id, command, body })
             }
-            Source::Disk(segment, position) => {
-                let (command, body) = match segment.read_record(&position, Kind::Entry, id, with_body) {
+            EntrySource::Disk(segment, position) => {
+                let (command, body) = match segment.read_record(&position, RecordKind::Entry, id, with_body) {
                     Err(damaged) if with_body => self.read_repaired(&segment, &position, id, damaged)?,
                     other => other?,
                 };
-                let body = if with_body { Body::Bytes(body) } else { Body::Absent(position.body) };
+                let body = if with_body { Body::Bytes(body) } else { Body::Absent(position.body_bytes) };
                 Ok(Entry { id, command, body })
             }
         }
@@ -92,10 +98,10 @@ impl Shared {
         id: EntryId,
         damaged: StorageError,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let (command, _) = segment.read_record(position, Kind::Entry, id, false)?;
-        let head = segment.read_head(position, Kind::Entry, id.index)?;
+        let (command, _) = segment.read_record(position, RecordKind::Entry, id, false)?;
+        let head = segment.read_head(position, RecordKind::Entry, id.index)?;
         match self.imported(id.index)? {
-            Some(body) if body.len() == position.body as usize && corrupt_block(&head, 0, &body).is_none() => {
+            Some(body) if body.len() == position.body_bytes as usize && corrupt_block(&head, 0, &body).is_none() => {
                 Ok((command, body))
             }
             _ => Err(damaged),
@@ -105,14 +111,14 @@ impl Shared {
     fn imported(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let memory = self.memory.lock();
         let found = match memory.index.body(index) {
-            Some(body) if body.kind == Kind::Import => self.find_body(&memory, index, body)?,
+            Some(body) if body.kind == RecordKind::Import => self.find_body(&memory, index, body)?,
             _ => BodySource::None,
         };
         drop(memory);
         match found {
             BodySource::Memory(bytes) => Ok(Some(bytes)),
             BodySource::Disk(segment, body) => {
-                segment.read_body(&body.position, body.kind, index, 0, body.position.body).map(Some)
+                segment.read_body(&body.position, body.kind, index, 0, body.position.body_bytes).map(Some)
             }
             BodySource::None => Ok(None),
         }
@@ -124,8 +130,8 @@ impl Shared {
 
     pub fn body_length(&self, index: u64) -> Option<u32> {
         let memory = self.memory.lock();
-        let in_log = memory.index.slot(index).map(|slot| slot.position.body).filter(|length| *length > 0);
-        in_log.or_else(|| memory.index.body(index).map(|body| body.position.body))
+        let in_log = memory.index.slot(index).map(|slot| slot.position.body_bytes).filter(|length| *length > 0);
+        in_log.or_else(|| memory.index.body(index).map(|body| body.position.body_bytes))
     }
 
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
@@ -133,7 +139,7 @@ impl Shared {
         let to = offset.saturating_add(length);
         let stored = match &found {
             BodySource::Memory(bytes) => bytes.len() as u32,
-            BodySource::Disk(_, body) => body.position.body,
+            BodySource::Disk(_, body) => body.position.body_bytes,
             BodySource::None => return Err(StorageError::NoBody { index }),
         };
         if to > stored || to - offset != length {
@@ -162,19 +168,21 @@ impl Shared {
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {
-            Some(slot) if slot.position.body > 0 => Some(BodyPosition { kind: Kind::Entry, position: slot.position }),
+            Some(slot) if slot.position.body_bytes > 0 => {
+                Some(BodyPosition { kind: RecordKind::Entry, position: slot.position })
+            }
             _ => memory.index.body(index),
         };
         body.map_or(Ok(BodySource::None), |body| self.find_body(&memory, index, body))
     }
 
     fn find_body(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
-        if body.kind == Kind::Entry
+        if body.kind == RecordKind::Entry
             && let Some(cached) = memory.cache.get(index)
         {
             return Ok(BodySource::Memory(cached.body.clone()));
         }
-        if body.kind == Kind::Import
+        if body.kind == RecordKind::Import
             && let Some((_, bytes)) = memory.imports.get(&index)
         {
             return Ok(BodySource::Memory(bytes.clone()));
@@ -193,17 +201,17 @@ impl Shared {
         to: u32,
     ) -> Result<Bytes, StorageError> {
         // If the head of the damaged record is damaged too, the checksums of the import have to suffice.
-        if body.kind == Kind::Entry
+        if body.kind == RecordKind::Entry
             && let Some(bytes) = self.imported(index)?
-            && bytes.len() == body.position.body as usize
+            && bytes.len() == body.position.body_bytes as usize
             && segment
-                .read_head(&body.position, Kind::Entry, index)
+                .read_head(&body.position, RecordKind::Entry, index)
                 .map_or(true, |h| corrupt_block(&h, 0, &bytes).is_none())
         {
             return Ok(bytes.slice(from as usize..to as usize));
         }
         let is_reclaimed =
-            !self.has_body(index) || (body.position.body >= LARGE_BODY_BYTES && segment.is_hole(&body.position));
+            !self.has_body(index) || (body.position.body_bytes >= LARGE_BODY_BYTES && segment.is_hole(&body.position));
         Err(if is_reclaimed { StorageError::NoBody { index } } else { damaged })
     }
 }

@@ -53,7 +53,7 @@ pub enum ReserveStep {
 }
 
 /// Unused space, by where it is.
-struct Unused {
+struct UnusedSpace {
     /// Free bytes of the disk.
     disk_bytes: u64,
     /// Segments that exist but are not in use.
@@ -136,7 +136,7 @@ impl Shared {
     }
 
     /// Counts the space of a spare once, also while it is being allocated.
-    fn unused(&self) -> Unused {
+    fn unused(&self) -> UnusedSpace {
         let count =
             |memory: &Memory| (memory.spares.len() as u64 + memory.segments_in_progress, memory.free_before_spare);
         let mut before = count(&self.memory.lock());
@@ -151,7 +151,7 @@ impl Shared {
                     // The new spare has taken an unknown part of a segment so far.
                     let with_spare = |free: u64| free.min(disk_bytes + self.options.segment_bytes);
                     let disk_bytes = free_before.map_or(disk_bytes, with_spare);
-                    return Unused { disk_bytes, segments, active_bytes: memory.active_free_bytes };
+                    return UnusedSpace { disk_bytes, segments, active_bytes: memory.active_free_bytes };
                 }
                 changed => before = changed,
             }

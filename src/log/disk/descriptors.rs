@@ -30,23 +30,23 @@ impl Pool {
 
 pub struct Descriptor {
     pool: Pool,
-    holding: Mutex<Holding>,
+    handle: Mutex<Handle>,
 }
 
-enum Holding {
+enum Handle {
     Open(Arc<File>),
     Released { path: PathBuf, file: Weak<File> },
 }
 
 impl Descriptor {
     pub fn new(file: File, pool: &Pool) -> Descriptor {
-        Descriptor { pool: pool.clone(), holding: Mutex::new(Holding::Open(Arc::new(file))) }
+        Descriptor { pool: pool.clone(), handle: Mutex::new(Handle::Open(Arc::new(file))) }
     }
 
     pub fn file(&self) -> io::Result<Arc<File>> {
-        match &mut *self.holding.lock() {
-            Holding::Open(file) => Ok(file.clone()),
-            Holding::Released { path, file } => {
+        match &mut *self.handle.lock() {
+            Handle::Open(file) => Ok(file.clone()),
+            Handle::Released { path, file } => {
                 if let Some(open) = file.upgrade() {
                     return Ok(open);
                 }
@@ -60,21 +60,21 @@ impl Descriptor {
 
     /// Opens nothing.
     pub fn metadata(&self) -> io::Result<Metadata> {
-        match &*self.holding.lock() {
-            Holding::Open(file) => file.metadata(),
-            Holding::Released { path, .. } => path.metadata(),
+        match &*self.handle.lock() {
+            Handle::Open(file) => file.metadata(),
+            Handle::Released { path, .. } => path.metadata(),
         }
     }
 
     pub fn release(&self, path: PathBuf) {
-        *self.holding.lock() = Holding::Released { path, file: Weak::new() };
+        *self.handle.lock() = Handle::Released { path, file: Weak::new() };
     }
 
     /// The pool lets go of the file. Otherwise it would keep its space after a removal.
     pub fn keep_open(&self) -> io::Result<()> {
         let file = self.file()?;
         self.pool.remove(&file);
-        *self.holding.lock() = Holding::Open(file);
+        *self.handle.lock() = Handle::Open(file);
         Ok(())
     }
 }

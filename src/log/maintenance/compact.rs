@@ -25,7 +25,7 @@ use crate::error::StorageError;
 use crate::memory::index::BodyPosition;
 use crate::memory::queue::{Memory, Shared};
 use crate::segment::Segment;
-use crate::segment::format::{Kind, ROW_BYTES};
+use crate::segment::format::{ROW_BYTES, RecordKind};
 use crate::segment::seal::readable_rows;
 use keelfs_base::limits::BODY_BYTES_MAX;
 
@@ -52,7 +52,7 @@ pub enum Compaction {
 }
 
 /// A live body that is to be rewritten.
-struct Moving {
+struct BodyToMove {
     index: u64,
     from: BodyPosition,
     content: Bytes,
@@ -99,12 +99,12 @@ impl Log {
                 && let Some(row) = rows.next()
             {
                 // The index lists repaired entries like others.
-                let kind = if row.kind == Kind::Repair { Kind::Entry } else { row.kind };
+                let kind = if row.kind == RecordKind::Repair { RecordKind::Entry } else { row.kind };
                 let (index, from) = (row.id.index, BodyPosition { kind, position: row.position });
                 if self.shared.is_live_at(index, from) {
-                    let content = segment.read_body(&from.position, from.kind, index, 0, from.position.body)?;
+                    let content = segment.read_body(&from.position, from.kind, index, 0, from.position.body_bytes)?;
                     bytes += content.len();
-                    piece.push(Moving { index, from, content });
+                    piece.push(BodyToMove { index, from, content });
                 }
             }
             if piece.is_empty() {
@@ -118,7 +118,7 @@ impl Log {
 }
 
 /// Queue a body to be rewritten, unless it has moved or died since it was read.
-fn queue_moved(memory: &mut Memory, body: Moving) {
+fn queue_moved(memory: &mut Memory, body: BodyToMove) {
     if memory.index.body(body.index) == Some(body.from) {
         memory.import(body.index, body.content);
     }
@@ -136,7 +136,8 @@ impl Shared {
     }
 
     fn is_live_at(&self, index: u64, body: BodyPosition) -> bool {
-        matches!(body.kind, Kind::Entry | Kind::Import) && self.memory.lock().index.body(index) == Some(body)
+        matches!(body.kind, RecordKind::Entry | RecordKind::Import)
+            && self.memory.lock().index.body(index) == Some(body)
     }
 
     /// Those of the segments that are worth compacting, those with the fewest live bytes first.

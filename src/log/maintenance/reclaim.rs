@@ -39,7 +39,7 @@ impl Log {
     }
 
     pub fn reclaim_with(&self, is_live: &dyn Fn(u64) -> bool, compaction: Compaction) -> Result<bool, StorageError> {
-        let _one_at_a_time = self.runner.reclaims.lock();
+        let _one_at_a_time = self.runner.reclaim_lock.lock();
         let mut cutoff = None;
         self.barrier(|memory| cutoff = Some(Cutoff::take(memory)))?;
         let Some(cutoff) = cutoff else { return Ok(false) };
@@ -83,7 +83,7 @@ impl Log {
                 let body = memory.index.body(index).filter(|body| body.position.is_written());
                 if let Some(body) = body.filter(|_| memory.index.slot(index).is_none()) {
                     memory.index.drop_body(index);
-                    bytes += u64::from(body.position.body);
+                    bytes += u64::from(body.position.body_bytes);
                 }
             }
         }
@@ -144,8 +144,8 @@ impl Shared {
                 continue;
             }
             let segment = self.memory.lock().segments.get(&position.segment).cloned();
-            if let Some(segment) = segment.filter(|_| position.body >= LARGE_BODY_BYTES) {
-                let punch = || segment.file.punch_hole(position.body_at(), position.body as u64);
+            if let Some(segment) = segment.filter(|_| position.body_bytes >= LARGE_BODY_BYTES) {
+                let punch = || segment.file.punch_hole(position.body_at(), position.body_bytes as u64);
                 if let Err(error) = with_slack(&*self.disk, punch) {
                     later.push(position);
                     result = Err(segment.io("punch a hole into", error));

@@ -13,14 +13,14 @@ use crate::entry::{Body, Entry, EntryId};
 use crate::error::StorageError;
 use crate::memory::index::BodyPosition;
 use crate::memory::queue::{Done, Shared};
-use crate::segment::format::{Kind, LARGE_BODY_BYTES, Position, corrupt_block};
+use crate::segment::format::{LARGE_BODY_BYTES, Position, RecordKind, corrupt_block};
 use crate::segment::{ReadAhead, Segment};
 
 /// A written record as the index describes it.
-struct Stored {
+struct StoredRecord {
     segment: Arc<Segment>,
     position: Position,
-    kind: Kind,
+    kind: RecordKind,
     /// Only for an entry of the Raft log.
     id: Option<EntryId>,
 }
@@ -58,7 +58,8 @@ impl Log {
         let stored = self.shared.stored(id.index)?;
         let slot = stored.first().filter(|stored| stored.id == Some(entry.id));
         Ok(slot.is_some_and(|slot| {
-            slot.position.command as usize == entry.command.len() && slot.accepts(id.index, Some(&entry.command), body)
+            slot.position.command_bytes as usize == entry.command.len()
+                && slot.accepts(id.index, Some(&entry.command), body)
         }))
     }
 
@@ -76,9 +77,9 @@ impl Log {
     }
 }
 
-impl Stored {
+impl StoredRecord {
     fn accepts(&self, index: u64, command: Option<&Bytes>, body: &Bytes) -> bool {
-        if self.position.body as usize != body.len() {
+        if self.position.body_bytes as usize != body.len() {
             return false;
         }
         // If the head is damaged too, there are no checksums to compare.
@@ -91,15 +92,15 @@ impl Stored {
 
 impl Shared {
     /// The written records of this index: first the entry in the Raft log, then an imported or purged body.
-    fn stored(&self, index: u64) -> Result<Vec<Stored>, StorageError> {
+    fn stored(&self, index: u64) -> Result<Vec<StoredRecord>, StorageError> {
         let memory = self.memory.lock();
         let record = |position: Position, kind, id| {
             let segment = self.segment(&memory, &position, index)?;
-            Ok::<_, StorageError>(Stored { segment, position, kind, id })
+            Ok::<_, StorageError>(StoredRecord { segment, position, kind, id })
         };
         let mut stored = Vec::new();
         if let Some(slot) = memory.index.slot(index).filter(|slot| slot.position.is_written()) {
-            stored.push(record(slot.position, Kind::Entry, memory.index.id(index))?);
+            stored.push(record(slot.position, RecordKind::Entry, memory.index.id(index))?);
         }
         if let Some(body) = memory.index.body(index).filter(|body| body.position.is_written()) {
             stored.push(record(body.position, body.kind, None)?);
@@ -109,7 +110,7 @@ impl Shared {
 
     fn verify(&self, index: u64, ahead: &mut ReadAhead) -> Result<u64, StorageError> {
         let mut bytes = 0;
-        for Stored { segment, position, kind, id } in self.stored(index)? {
+        for StoredRecord { segment, position, kind, id } in self.stored(index)? {
             let verified = match (segment.verify(&position, kind, index, ahead), id) {
                 (Err(damaged), Some(id)) => self.read_repaired(&segment, &position, id, damaged).map(drop),
                 (Err(damaged), None) => {
@@ -136,7 +137,7 @@ impl Shared {
 
 /// `NoBody` if the body was reclaimed, or else the damage.
 fn damage_or_no_body(damaged: StorageError, segment: &Segment, body: BodyPosition, index: u64) -> StorageError {
-    if body.position.body >= LARGE_BODY_BYTES && segment.is_hole(&body.position) {
+    if body.position.body_bytes >= LARGE_BODY_BYTES && segment.is_hole(&body.position) {
         StorageError::NoBody { index }
     } else {
         damaged

@@ -11,7 +11,7 @@ const ENTRY_BYTES: usize = 200;
 /// they are rarely read again.
 const ENTRIES_MAX: usize = 32_768;
 
-pub struct Cached {
+pub struct CachedEntry {
     /// Identifies the append. An entry that replaces a truncated one with the same index has another serial.
     pub serial: u64,
     pub command: Bytes,
@@ -19,7 +19,7 @@ pub struct Cached {
     pub durable: bool,
 }
 
-impl Cached {
+impl CachedEntry {
     fn bytes(&self) -> usize {
         ENTRY_BYTES + self.command.len() + self.body.len()
     }
@@ -27,7 +27,7 @@ impl Cached {
 
 /// Caveat: a cached slice keeps the whole buffer alive that it was cut from. The size limit does not count that.
 pub struct Cache {
-    entries: BTreeMap<u64, Cached>,
+    entries: BTreeMap<u64, CachedEntry>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -37,7 +37,7 @@ impl Cache {
         Cache { entries: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    pub fn insert(&mut self, index: u64, cached: Cached) {
+    pub fn insert(&mut self, index: u64, cached: CachedEntry) {
         self.bytes += cached.bytes();
         if let Some(old) = self.entries.insert(index, cached) {
             self.bytes -= old.bytes();
@@ -45,7 +45,7 @@ impl Cache {
         self.evict();
     }
 
-    pub fn get(&self, index: u64) -> Option<&Cached> {
+    pub fn get(&self, index: u64) -> Option<&CachedEntry> {
         self.entries.get(&index)
     }
 
@@ -63,7 +63,7 @@ impl Cache {
     /// Remove all entries from `first` on, also queued ones.
     pub fn remove_from(&mut self, first: u64) {
         let removed = self.entries.split_off(&first);
-        self.bytes -= removed.values().map(Cached::bytes).sum::<usize>();
+        self.bytes -= removed.values().map(CachedEntry::bytes).sum::<usize>();
     }
 
     /// Evict durable entries until the cache is within its limits, or a queued entry is the oldest.
@@ -85,7 +85,10 @@ mod tests {
     fn the_number_of_durable_entries_is_limited() {
         let mut cache = Cache::new(usize::MAX);
         for index in 0..ENTRIES_MAX as u64 + 2 {
-            cache.insert(index, Cached { serial: index, command: Bytes::new(), body: Bytes::new(), durable: false });
+            cache.insert(
+                index,
+                CachedEntry { serial: index, command: Bytes::new(), body: Bytes::new(), durable: false },
+            );
         }
         assert!(cache.get(0).is_some(), "queued entries stay");
         (0..10).for_each(|index| assert!(cache.set_durable(index, index)));

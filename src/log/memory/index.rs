@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::entry::EntryId;
-use crate::segment::format::{Kind, Position};
+use crate::segment::format::{Position, RecordKind};
 
 /// One entry of the Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -22,13 +22,13 @@ pub struct Slot {
 /// A body that is imported, or below the purge point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyPosition {
-    pub kind: Kind,
+    pub kind: RecordKind,
     pub position: Position,
 }
 
 /// Live bodies of a segment, below the purge point or imported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Live {
+pub struct LiveBodies {
     pub bodies: u64,
     pub bytes: u64,
 }
@@ -43,7 +43,7 @@ pub struct Index {
     first: u64,
     slots: VecDeque<Slot>,
     bodies: BTreeMap<u64, BodyPosition>,
-    bodies_in: BTreeMap<u32, Live>,
+    bodies_in: BTreeMap<u32, LiveBodies>,
     /// Written bodies that are dead, and whose space is not released yet.
     pub dead: Vec<Position>,
     sum: u64,
@@ -82,7 +82,7 @@ impl Index {
     }
 
     pub fn push(&mut self, id: EntryId, position: Position) {
-        self.sum += position.command as u64 + position.body as u64 + position.head_bytes() as u64;
+        self.sum += position.command_bytes as u64 + position.body_bytes as u64 + position.head_bytes() as u64;
         self.slots.push_back(Slot { term: id.term, node: id.node, sum: self.sum, position });
     }
 
@@ -90,7 +90,7 @@ impl Index {
     pub fn truncate(&mut self, next: u64) {
         let keep = next.saturating_sub(self.first) as usize;
         for slot in self.slots.drain(keep.min(self.slots.len())..) {
-            if slot.position.is_written() && slot.position.body > 0 {
+            if slot.position.is_written() && slot.position.body_bytes > 0 {
                 self.dead.push(slot.position);
             }
         }
@@ -112,10 +112,10 @@ impl Index {
 
     /// An imported body takes precedence: it is the committed one, and may replace a damaged one.
     fn keep_body(&mut self, index: u64, position: Position) {
-        match position.body {
+        match position.body_bytes {
             0 => {}
             _ if self.bodies.contains_key(&index) => self.add_dead(position),
-            _ => self.set_body(index, BodyPosition { kind: Kind::Entry, position }),
+            _ => self.set_body(index, BodyPosition { kind: RecordKind::Entry, position }),
         }
     }
 
@@ -170,7 +170,7 @@ impl Index {
     }
 
     /// The live bodies of this segment; `None` if there are none.
-    pub fn live_in(&self, segment: u32) -> Option<Live> {
+    pub fn live_in(&self, segment: u32) -> Option<LiveBodies> {
         self.bodies_in.get(&segment).copied()
     }
 
@@ -181,14 +181,14 @@ impl Index {
             // An earlier position holds a damaged copy.
             if let Some(slot) = self.slots.get_mut((index - first) as usize) {
                 let before = std::mem::replace(&mut slot.position, position);
-                if before.body > 0 {
+                if before.body_bytes > 0 {
                     self.add_dead(before);
                 }
             }
-        } else if position.body > 0 {
+        } else if position.body_bytes > 0 {
             match self.body(index) {
-                Some(body) if body.kind == Kind::Entry => {
-                    self.set_body(index, BodyPosition { kind: Kind::Entry, position })
+                Some(body) if body.kind == RecordKind::Entry => {
+                    self.set_body(index, BodyPosition { kind: RecordKind::Entry, position })
                 }
                 _ => self.add_dead(position),
             }
@@ -214,8 +214,8 @@ impl Index {
             (Some(slot), _) => slot.sum,
             (None, Some(front)) if index < self.first => {
                 front.sum
-                    - front.position.command as u64
-                    - front.position.body as u64
+                    - front.position.command_bytes as u64
+                    - front.position.body_bytes as u64
                     - front.position.head_bytes() as u64
             }
             _ => return 0,

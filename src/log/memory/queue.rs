@@ -10,14 +10,14 @@ use parking_lot::{Condvar, Mutex};
 
 use keelfs_base::telemetry::timings::Timings;
 
-use super::cache::{Cache, Cached};
+use super::cache::{Cache, CachedEntry};
 use super::index::{BodyPosition, Index};
 use crate::disk::Disk;
 use crate::entry::{Body, Entry, EntryId};
 use crate::error::StorageError;
 use crate::options::Options;
 use crate::segment::Segment;
-use crate::segment::format::{HEADER_BYTES, Kind, Position, ROW_BYTES};
+use crate::segment::format::{HEADER_BYTES, Position, ROW_BYTES, RecordKind};
 
 /// Delay before an idle writer records how far the last sync went.
 const MARK_DELAY: Duration = Duration::from_millis(50);
@@ -182,7 +182,7 @@ impl Memory {
     /// Put a queued entry into the cache. Returns its serial.
     fn cache_entry(&mut self, id: EntryId, command: &Bytes, body: &Bytes) -> u64 {
         let serial = self.serial();
-        let cached = Cached { serial, command: command.clone(), body: body.clone(), durable: false };
+        let cached = CachedEntry { serial, command: command.clone(), body: body.clone(), durable: false };
         self.cache.insert(id.index, cached);
         serial
     }
@@ -190,8 +190,8 @@ impl Memory {
     /// Queue the body of an entry that is not in the Raft log, or no longer. It is readable at once.
     pub fn import(&mut self, index: u64, body: Bytes) {
         let serial = self.serial();
-        let position = Position { body: body.len() as u32, ..Position::default() };
-        self.index.set_body(index, BodyPosition { kind: Kind::Import, position });
+        let position = Position { body_bytes: body.len() as u32, ..Position::default() };
+        self.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
         self.imports.insert(index, (serial, body.clone()));
         self.push(Job::Import { index, serial, body });
     }
@@ -334,7 +334,7 @@ impl Shared {
     pub fn check_size(&self, what: &str, command: usize, body: usize) -> Result<(), StorageError> {
         let parts = u32::try_from(command).ok().zip(u32::try_from(body).ok());
         let fits = parts.is_some_and(|(command, body)| {
-            let position = Position { segment: 1, offset: STATE_BYTES_MAX, command, body };
+            let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes: command, body_bytes: body };
             position.end() + 4 * (HEADER_BYTES + ROW_BYTES) as u64 <= self.options.segment_bytes
         });
         if fits {

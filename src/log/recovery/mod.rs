@@ -40,7 +40,7 @@ use super::error::StorageError;
 use super::memory::index::Index;
 use super::memory::queue::{Job, Memory};
 use super::options::Options;
-use super::segment::format::{RecordedState, Row};
+use super::segment::format::{RecordedState, SealRow};
 use super::segment::scan::scan;
 use super::segment::seal::{read_seal, read_trailer, rows_of};
 use super::segment::{Segment, segment_name, segment_sequence};
@@ -149,7 +149,7 @@ fn open_segment(disk: &dyn Disk, sequence: u32) -> Result<Arc<Segment>, StorageE
 
 /// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the headers; then the
 /// header of the Seal record or the trailer must show that no record after the last one is missing.
-fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<Row>, StorageError> {
+fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRow>, StorageError> {
     if let Some(rows) = read_seal(segment)? {
         return Ok(rows);
     }

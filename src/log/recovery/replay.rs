@@ -9,7 +9,7 @@ use super::super::error::StorageError;
 use super::super::segment::Segment;
 use super::controls::later;
 use crate::memory::index::{BodyPosition, Index};
-use crate::segment::format::{Kind, Position, RecordedState, Row};
+use crate::segment::format::{Position, RecordKind, RecordedState, SealRow};
 use crate::segment::scan::{Scan, gap_damage};
 use crate::snapshots::file::newest_snapshot;
 
@@ -17,7 +17,7 @@ use crate::snapshots::file::newest_snapshot;
 pub type FetchEntries<'a> = dyn Fn(Range<u64>) -> Vec<Entry> + 'a;
 
 /// An entry and the position of its record.
-struct Located {
+struct LocatedEntry {
     id: EntryId,
     position: Position,
 }
@@ -25,7 +25,7 @@ struct Located {
 /// What the records say so far.
 #[derive(Default)]
 pub struct Replay {
-    entries: BTreeMap<u64, Located>,
+    entries: BTreeMap<u64, LocatedEntry>,
     imports: BTreeMap<u64, Position>,
     dead: Vec<Position>,
     /// The first damage, which is reported if no snapshot covers it.
@@ -48,24 +48,24 @@ impl Replay {
     }
 
     /// Apply the rows of the next segment, in order.
-    pub fn apply(&mut self, rows: &[Row]) {
+    pub fn apply(&mut self, rows: &[SealRow]) {
         for row in rows {
             match row.kind {
-                Kind::Entry => {
+                RecordKind::Entry => {
                     self.truncate(row.id.index);
-                    self.entries.insert(row.id.index, Located { id: row.id, position: row.position });
+                    self.entries.insert(row.id.index, LocatedEntry { id: row.id, position: row.position });
                 }
-                Kind::Repair => self.repair(row),
-                Kind::Import => self.dead.extend(self.imports.insert(row.id.index, row.position)),
-                Kind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
+                RecordKind::Repair => self.repair(row),
+                RecordKind::Import => self.dead.extend(self.imports.insert(row.id.index, row.position)),
+                RecordKind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
                 _ => {}
             }
         }
     }
 
     /// The copy replaces the damaged record of the entry, which the scan may not have found.
-    fn repair(&mut self, row: &Row) {
-        let entry = self.entries.entry(row.id.index).or_insert(Located { id: row.id, position: row.position });
+    fn repair(&mut self, row: &SealRow) {
+        let entry = self.entries.entry(row.id.index).or_insert(LocatedEntry { id: row.id, position: row.position });
         match entry.id == row.id {
             true if entry.position == row.position => {}
             true => self.dead.push(std::mem::replace(&mut entry.position, row.position)),
@@ -105,7 +105,7 @@ impl Replay {
     /// Add an entry that is not written here yet.
     pub fn add_fetched(&mut self, entry: &Entry) {
         tracing::warn!(index = entry.id.index, "the record of an entry is damaged; fetched a copy from another node");
-        self.entries.insert(entry.id.index, Located { id: entry.id, position: Position::unwritten(entry) });
+        self.entries.insert(entry.id.index, LocatedEntry { id: entry.id, position: Position::unwritten(entry) });
     }
 
     /// The fetched entries in this range. None if an entry beside the range differs from the one here, because then the
@@ -197,10 +197,10 @@ impl Replay {
         if let Some(purged) = recorded.purged {
             index.purge(purged);
         }
-        for (at, Located { id, position }) in self.entries {
+        for (at, LocatedEntry { id, position }) in self.entries {
             match at {
-                _ if at < first && position.body > 0 => {
-                    index.set_body(at, BodyPosition { kind: Kind::Entry, position })
+                _ if at < first && position.body_bytes > 0 => {
+                    index.set_body(at, BodyPosition { kind: RecordKind::Entry, position })
                 }
                 _ if at >= first && at < next => index.push(id, position),
                 _ => {}
@@ -208,7 +208,7 @@ impl Replay {
         }
         index.dead = self.dead;
         for (at, position) in self.imports {
-            index.set_body(at, BodyPosition { kind: Kind::Import, position });
+            index.set_body(at, BodyPosition { kind: RecordKind::Import, position });
         }
         index
     }

@@ -15,8 +15,8 @@ use super::super::writer::Tail;
 use super::controls::{later, recorded_state};
 use super::cut::{cut, remove_seal, rewrite, zero_unreadable};
 use super::replay::{FetchEntries, Replay};
-use crate::segment::format::{HEADER_BYTES, Kind, Position, get_u32, get_u64};
-use crate::segment::scan::{Gap, Record, Scan, gap_damage, is_intact, scan};
+use crate::segment::format::{HEADER_BYTES, Position, RecordKind, get_u32, get_u64};
+use crate::segment::scan::{Gap, Scan, ScannedRecord, gap_damage, is_intact, scan};
 use crate::segment::seal::rows_of;
 use keelfs_base::bugs::{self, Bug};
 
@@ -28,7 +28,7 @@ pub fn open_tail(
     fetch: &FetchEntries,
 ) -> Result<(Tail, Vec<Entry>), StorageError> {
     let mut scan = scan(&segment)?;
-    let Some(state) = scan.records.first().filter(|record| record.header.kind == Kind::State).copied() else {
+    let Some(state) = scan.records.first().filter(|record| record.header.kind == RecordKind::State).copied() else {
         return Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable"));
     };
     let proven = scan.durable.max(state.position.end());
@@ -77,10 +77,10 @@ fn fetch_lost_end(
     for gap in &scan.gaps[..corrupt_gaps] {
         let (before, after) = scan.records.split_at(gap.records_before);
         let last = recorded_state(segment, before)?.last.map(|last| last.index);
-        let is_later_entry = |record: &Record| match record.header.kind {
-            Kind::Entry => true,
+        let is_later_entry = |record: &ScannedRecord| match record.header.kind {
+            RecordKind::Entry => true,
             // A copy that an earlier recovery fetched.
-            Kind::Repair => Some(record.header.id.index) > last,
+            RecordKind::Repair => Some(record.header.id.index) > last,
             _ => false,
         };
         if !after.iter().any(is_later_entry) && !was_copy(segment, scan, gap)? {
@@ -100,7 +100,7 @@ fn fetch_gap(
     fetch: &FetchEntries,
 ) -> Result<Option<Vec<Entry>>, StorageError> {
     let (before, after) = scan.records.split_at(gap.records_before);
-    let moves_end = |record: &Record| matches!(record.header.kind, Kind::Truncate | Kind::Purge);
+    let moves_end = |record: &ScannedRecord| matches!(record.header.kind, RecordKind::Truncate | RecordKind::Purge);
     let Some(end) = after.first().filter(|_| !after.iter().any(moves_end)).map(|record| record.position.offset) else {
         return Ok(None);
     };
@@ -131,11 +131,11 @@ fn was_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageEr
     let position = Position {
         segment: segment.header.sequence,
         offset: gap.at as u32,
-        command: get_u32(&head, 44),
-        body: get_u32(&head, 48),
+        command_bytes: get_u32(&head, 44),
+        body_bytes: get_u32(&head, 48),
     };
-    let is_copy = [Kind::Import, Kind::Repair].iter().any(|kind| head[8] == *kind as u8);
-    let last = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == Kind::Entry);
+    let is_copy = [RecordKind::Import, RecordKind::Repair].iter().any(|kind| head[8] == *kind as u8);
+    let last = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == RecordKind::Entry);
     let is_earlier_entry = last.is_some_and(|last| get_u64(&head, 32) <= last.header.id.index);
     let next = scan.records.get(gap.records_before).map(|record| record.position.offset as u64);
     Ok(is_copy && is_earlier_entry && next == Some(position.end()))

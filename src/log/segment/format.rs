@@ -57,7 +57,7 @@ const RECORD_MAGIC: &[u8; 4] = b"kREC";
 /// The kind of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum RecordKind {
     /// An entry of the Raft log: command and body.
     Entry = 1,
     /// The body of an entry, received from a peer outside the Raft log.
@@ -78,15 +78,15 @@ pub enum Kind {
     Repair = 9,
 }
 
-impl Kind {
-    fn from_byte(byte: u8) -> Option<Kind> {
-        use Kind::*;
+impl RecordKind {
+    fn from_byte(byte: u8) -> Option<RecordKind> {
+        use RecordKind::*;
         [Entry, Import, Mark, Vote, Truncate, Purge, State, Seal, Repair].into_iter().find(|kind| *kind as u8 == byte)
     }
 
     /// Whether the loss of such a record changes more than the entries that are missing.
     pub fn is_control(self) -> bool {
-        !matches!(self, Kind::Entry | Kind::Import | Kind::Mark | Kind::Repair)
+        !matches!(self, RecordKind::Entry | RecordKind::Import | RecordKind::Mark | RecordKind::Repair)
     }
 }
 
@@ -179,8 +179,8 @@ impl SegmentHeader {
 pub struct Position {
     pub segment: u32,
     pub offset: u32,
-    pub command: u32,
-    pub body: u32,
+    pub command_bytes: u32,
+    pub body_bytes: u32,
 }
 
 impl Position {
@@ -190,7 +190,7 @@ impl Position {
             Body::Bytes(body) => body.len() as u32,
             Body::Absent(length) => *length,
         };
-        Position { command: entry.command.len() as u32, body, ..Position::default() }
+        Position { command_bytes: entry.command.len() as u32, body_bytes: body, ..Position::default() }
     }
 
     pub fn is_written(&self) -> bool {
@@ -199,7 +199,7 @@ impl Position {
 
     /// Bytes of header and table.
     pub fn head_bytes(&self) -> usize {
-        HEADER_BYTES + table_bytes(self.body)
+        HEADER_BYTES + table_bytes(self.body_bytes)
     }
 
     pub fn command_at(&self) -> u64 {
@@ -207,13 +207,13 @@ impl Position {
     }
 
     pub fn body_at(&self) -> u64 {
-        let end = self.command_at() + self.command as u64;
-        if self.body >= LARGE_BODY_BYTES { end.next_multiple_of(LARGE_BODY_ALIGN) } else { end }
+        let end = self.command_at() + self.command_bytes as u64;
+        if self.body_bytes >= LARGE_BODY_BYTES { end.next_multiple_of(LARGE_BODY_ALIGN) } else { end }
     }
 
     /// Where the next record starts.
     pub fn end(&self) -> u64 {
-        (self.body_at() + self.body as u64).next_multiple_of(RECORD_ALIGN)
+        (self.body_at() + self.body_bytes as u64).next_multiple_of(RECORD_ALIGN)
     }
 }
 
@@ -225,12 +225,12 @@ pub fn table_bytes(body: u32) -> usize {
 /// A record header without its checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    pub kind: Kind,
+    pub kind: RecordKind,
     pub id: EntryId,
     pub durable: u32,
     pub controls: u32,
-    pub command: u32,
-    pub body: u32,
+    pub command_bytes: u32,
+    pub body_bytes: u32,
     pub command_crc: u32,
 }
 
@@ -252,8 +252,8 @@ pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader
     put_u64(head, 24, record.id.node);
     put_u64(head, 32, record.id.index);
     put_u32(head, 40, record.durable);
-    put_u32(head, 44, record.command);
-    put_u32(head, 48, record.body);
+    put_u32(head, 44, record.command_bytes);
+    put_u32(head, 48, record.body_bytes);
     put_u32(head, 52, record.command_crc);
     put_u32(head, 56, record.controls);
     let crc = record_crc(segment, offset, head);
@@ -279,7 +279,8 @@ pub fn record_extent(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
     if !has_record_magic(segment, head) {
         return None;
     }
-    let position = Position { segment: segment.sequence, offset, command: get_u32(head, 44), body: get_u32(head, 48) };
+    let position =
+        Position { segment: segment.sequence, offset, command_bytes: get_u32(head, 44), body_bytes: get_u32(head, 48) };
     (position.end() <= segment.bytes).then_some(position)
 }
 
@@ -289,21 +290,21 @@ pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
     if head.len() != position.head_bytes() || get_u32(head, 60) != record_crc(segment, offset, head) {
         return None;
     }
-    let kind = Kind::from_byte(head[8])?;
+    let kind = RecordKind::from_byte(head[8])?;
     Some(RecordHeader {
         kind,
         id: checked_id(kind, EntryId { term: get_u64(head, 16), node: get_u64(head, 24), index: get_u64(head, 32) })?,
         durable: get_u32(head, 40),
         controls: get_u32(head, 56),
-        command: position.command,
-        body: position.body,
+        command_bytes: position.command_bytes,
+        body_bytes: position.body_bytes,
         command_crc: get_u32(head, 52),
     })
 }
 
 /// The id, unless no writer could have written it.
-fn checked_id(kind: Kind, id: EntryId) -> Option<EntryId> {
-    let keeps_nothing = kind == Kind::Truncate && id.index == u64::MAX;
+fn checked_id(kind: RecordKind, id: EntryId) -> Option<EntryId> {
+    let keeps_nothing = kind == RecordKind::Truncate && id.index == u64::MAX;
     (id.index <= INDEX_MAX || keeps_nothing).then_some(id)
 }
 
@@ -320,39 +321,39 @@ pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> 
 /// One row of a Seal record: 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command │ 32 4 body │ 36 1 kind │ 37
 /// 3 zero. The id of a truncation is the last entry that it keeps, with index `u64::MAX` if it keeps none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Row {
-    pub kind: Kind,
+pub struct SealRow {
+    pub kind: RecordKind,
     pub id: EntryId,
     pub position: Position,
 }
 
-impl Row {
+impl SealRow {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut bytes = [0; ROW_BYTES];
         put_u64(&mut bytes, 0, self.id.index);
         put_u64(&mut bytes, 8, self.id.term);
         put_u64(&mut bytes, 16, self.id.node);
         put_u32(&mut bytes, 24, self.position.offset);
-        put_u32(&mut bytes, 28, self.position.command);
-        put_u32(&mut bytes, 32, self.position.body);
+        put_u32(&mut bytes, 28, self.position.command_bytes);
+        put_u32(&mut bytes, 32, self.position.body_bytes);
         bytes[36] = self.kind as u8;
         out.extend_from_slice(&bytes);
     }
 
-    pub fn decode(segment: &SegmentHeader, bytes: &[u8]) -> Option<Row> {
+    pub fn decode(segment: &SegmentHeader, bytes: &[u8]) -> Option<SealRow> {
         if bytes.len() != ROW_BYTES {
             return None;
         }
         let position = Position {
             segment: segment.sequence,
             offset: get_u32(bytes, 24),
-            command: get_u32(bytes, 28),
-            body: get_u32(bytes, 32),
+            command_bytes: get_u32(bytes, 28),
+            body_bytes: get_u32(bytes, 32),
         };
         let id = EntryId { index: get_u64(bytes, 0), term: get_u64(bytes, 8), node: get_u64(bytes, 16) };
         (position.end() <= segment.bytes).then_some(())?;
-        let kind = Kind::from_byte(bytes[36])?;
-        Some(Row { kind, id: checked_id(kind, id)?, position })
+        let kind = RecordKind::from_byte(bytes[36])?;
+        Some(SealRow { kind, id: checked_id(kind, id)?, position })
     }
 }
 
@@ -408,7 +409,7 @@ pub fn decode_id(bytes: &[u8]) -> Option<Option<EntryId>> {
         (ID_BYTES, 0) => Some(None),
         (ID_BYTES, 1) => {
             let id = EntryId { term: get_u64(bytes, 1), node: get_u64(bytes, 9), index: get_u64(bytes, 17) };
-            checked_id(Kind::Entry, id).map(Some)
+            checked_id(RecordKind::Entry, id).map(Some)
         }
         _ => None,
     }

@@ -16,8 +16,8 @@ use super::disk::DiskFile;
 use super::entry::EntryId;
 use super::error::StorageError;
 use format::{
-    HEADER_BYTES, Kind, LARGE_BODY_BYTES, Position, ROW_BYTES, RecordHeader, Row, SegmentHeader, corrupt_block,
-    decode_record,
+    HEADER_BYTES, LARGE_BODY_BYTES, Position, ROW_BYTES, RecordHeader, RecordKind, SealRow, SegmentHeader,
+    corrupt_block, decode_record,
 };
 use keelfs_base::limits::BODY_CHECKSUM_BYTES;
 
@@ -93,11 +93,11 @@ impl Default for IndexBounds {
 }
 
 impl IndexBounds {
-    pub fn add(&self, row: &Row) {
+    pub fn add(&self, row: &SealRow) {
         let next = row.id.index.wrapping_add(1);
         match row.kind {
-            Kind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
-            Kind::Entry | Kind::Repair => self.entries_end.fetch_max(next, Ordering::Relaxed),
+            RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
+            RecordKind::Entry | RecordKind::Repair => self.entries_end.fetch_max(next, Ordering::Relaxed),
             _ => return,
         };
     }
@@ -210,22 +210,22 @@ impl Segment {
     pub fn read_record(
         &self,
         position: &Position,
-        kind: Kind,
+        kind: RecordKind,
         id: EntryId,
         with_body: bool,
     ) -> Result<(Bytes, Bytes), StorageError> {
         let to = if with_body {
-            position.body_at() + position.body as u64
+            position.body_at() + position.body_bytes as u64
         } else {
-            position.command_at() + position.command as u64
+            position.command_at() + position.command_bytes as u64
         };
         let buffer = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, to)?);
         let head = &buffer[..position.head_bytes()];
         let header = self.check_head(position, head, kind, id.index)?;
-        if kind == Kind::Entry && header.id != id {
+        if kind == RecordKind::Entry && header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
-        let command = buffer.slice(position.head_bytes()..position.head_bytes() + position.command as usize);
+        let command = buffer.slice(position.head_bytes()..position.head_bytes() + position.command_bytes as usize);
         if crc32c::crc32c(&command) != header.command_crc {
             return Err(self.damaged(position.command_at(), Some(id.index), "checksum mismatch in the command"));
         }
@@ -241,15 +241,15 @@ impl Segment {
     pub fn read_body(
         &self,
         position: &Position,
-        kind: Kind,
+        kind: RecordKind,
         index: u64,
         from: u32,
         to: u32,
     ) -> Result<Bytes, StorageError> {
         let (first, last) = (from as usize / BODY_CHECKSUM_BYTES, (to as usize).div_ceil(BODY_CHECKSUM_BYTES));
         let start = first * BODY_CHECKSUM_BYTES;
-        let stop = (last * BODY_CHECKSUM_BYTES).min(position.body as usize);
-        let (head, blocks) = if position.body < LARGE_BODY_BYTES {
+        let stop = (last * BODY_CHECKSUM_BYTES).min(position.body_bytes as usize);
+        let (head, blocks) = if position.body_bytes < LARGE_BODY_BYTES {
             self.read_small_body(position, index, start, stop)?
         } else {
             self.read_large_body(position, index, start, stop)?
@@ -287,7 +287,7 @@ impl Segment {
     }
 
     /// Header and checksum table of the record at `position`, verified.
-    pub fn read_head(&self, position: &Position, kind: Kind, index: u64) -> Result<Vec<u8>, StorageError> {
+    pub fn read_head(&self, position: &Position, kind: RecordKind, index: u64) -> Result<Vec<u8>, StorageError> {
         let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
         self.check_head(position, &head, kind, index)?;
         Ok(head)
@@ -297,15 +297,16 @@ impl Segment {
         &self,
         position: &Position,
         head: &[u8],
-        kind: Kind,
+        kind: RecordKind,
         index: u64,
     ) -> Result<RecordHeader, StorageError> {
         let header = decode_record(&self.header, position.offset, head).ok_or_else(|| {
             self.damaged(position.offset as u64, Some(index), "checksum mismatch in the record header")
         })?;
-        let kind_fits = header.kind == kind || (header.kind == Kind::Repair && kind == Kind::Entry);
-        let matches =
-            kind_fits && header.id.index == index && (header.command, header.body) == (position.command, position.body);
+        let kind_fits = header.kind == kind || (header.kind == RecordKind::Repair && kind == RecordKind::Entry);
+        let matches = kind_fits
+            && header.id.index == index
+            && (header.command_bytes, header.body_bytes) == (position.command_bytes, position.body_bytes);
         if matches {
             Ok(header)
         } else {
@@ -335,11 +336,11 @@ impl Segment {
     pub fn verify(
         &self,
         position: &Position,
-        kind: Kind,
+        kind: RecordKind,
         index: u64,
         ahead: &mut ReadAhead,
     ) -> Result<(), StorageError> {
-        let (from, to) = (position.offset as u64, position.body_at() + position.body as u64);
+        let (from, to) = (position.offset as u64, position.body_at() + position.body_bytes as u64);
         if let Some(record) = ahead.get(self, from, to)
             && self.check_record(position, kind, index, record).is_ok()
         {
@@ -351,10 +352,16 @@ impl Segment {
         self.check_record(position, kind, index, &record)
     }
 
-    fn check_record(&self, position: &Position, kind: Kind, index: u64, buffer: &[u8]) -> Result<(), StorageError> {
+    fn check_record(
+        &self,
+        position: &Position,
+        kind: RecordKind,
+        index: u64,
+        buffer: &[u8],
+    ) -> Result<(), StorageError> {
         let head = &buffer[..position.head_bytes()];
         let header = self.check_head(position, head, kind, index)?;
-        let command = &buffer[position.head_bytes()..position.head_bytes() + position.command as usize];
+        let command = &buffer[position.head_bytes()..position.head_bytes() + position.command_bytes as usize];
         if crc32c::crc32c(command) != header.command_crc {
             return Err(self.damaged(position.command_at(), Some(index), "checksum mismatch in the command"));
         }
@@ -369,7 +376,7 @@ impl Segment {
     /// Whether the whole body reads as zeros, because a hole was punched in its place.
     pub fn is_hole(&self, position: &Position) -> bool {
         let mut at = position.body_at();
-        let end = at + position.body as u64;
+        let end = at + position.body_bytes as u64;
         while at < end {
             let next = (at + (256 << 10)).min(end);
             match self.read(at, next) {

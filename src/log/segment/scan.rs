@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::format::{
-    HEADER_BYTES, Kind, Position, RECORD_ALIGN, RecordHeader, corrupt_block, decode_record, has_record_magic,
+    HEADER_BYTES, Position, RECORD_ALIGN, RecordHeader, RecordKind, corrupt_block, decode_record, has_record_magic,
     record_extent,
 };
 use super::{PIECE_BYTES, Segment};
@@ -14,7 +14,7 @@ const WINDOW_BYTES: u64 = 128 << 10;
 
 /// A record with an intact header. Its command and body are not verified.
 #[derive(Clone, Copy, Debug)]
-pub struct Record {
+pub struct ScannedRecord {
     pub header: RecordHeader,
     pub position: Position,
 }
@@ -32,7 +32,7 @@ pub struct Gap {
 /// The content of a segment.
 #[derive(Default)]
 pub struct Scan {
-    pub records: Vec<Record>,
+    pub records: Vec<ScannedRecord>,
     pub gaps: Vec<Gap>,
     /// End of the last record, or the offset of the Seal record if there is one.
     pub end: u64,
@@ -63,7 +63,7 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
     while let Some(record) = next_record(&mut window, &mut scan)? {
         scan.used_end = record.position.end();
         scan.durable = scan.durable.max(record.header.durable as u64);
-        if record.header.kind == Kind::Seal {
+        if record.header.kind == RecordKind::Seal {
             scan.end = record.position.offset as u64;
             scan.sealed = true;
             break;
@@ -83,7 +83,7 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
 }
 
 /// The record at the end of the scan. If it is damaged, adds a gap and returns the next valid record, if there is one.
-fn next_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<Option<Record>, StorageError> {
+fn next_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<Option<ScannedRecord>, StorageError> {
     if let Some(record) = window.record(scan.end)? {
         return Ok(Some(record));
     }
@@ -94,7 +94,7 @@ fn next_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<Option<Record
 }
 
 /// The record at `offset`, if its header is intact.
-pub fn record_at(segment: &Segment, offset: u64) -> Result<Option<Record>, StorageError> {
+pub fn record_at(segment: &Segment, offset: u64) -> Result<Option<ScannedRecord>, StorageError> {
     Window::new(segment).record(offset)
 }
 
@@ -125,15 +125,15 @@ impl<'a> Window<'a> {
         Ok(Some(&self.bytes[start..start + bytes as usize]))
     }
 
-    fn record(&mut self, offset: u64) -> Result<Option<Record>, StorageError> {
+    fn record(&mut self, offset: u64) -> Result<Option<ScannedRecord>, StorageError> {
         let segment = &self.segment.header;
         let Some(head) = self.get(offset, HEADER_BYTES as u64)? else { return Ok(None) };
         let Some(position) = record_extent(segment, offset as u32, head) else { return Ok(None) };
         let Some(head) = self.get(offset, position.head_bytes() as u64)? else { return Ok(None) };
-        Ok(decode_record(segment, offset as u32, head).map(|header| Record { header, position }))
+        Ok(decode_record(segment, offset as u32, head).map(|header| ScannedRecord { header, position }))
     }
 
-    fn search(&mut self, from: u64) -> Result<Option<Record>, StorageError> {
+    fn search(&mut self, from: u64) -> Result<Option<ScannedRecord>, StorageError> {
         let mut offset = from;
         while offset + RECORD_ALIGN <= self.segment.header.bytes {
             if let Some(record) = self.record(offset)? {
@@ -147,23 +147,24 @@ impl<'a> Window<'a> {
 
 /// The error for a gap, with the index of the first missing entry if this segment shows it.
 pub fn gap_damage(segment: &Segment, scan: &Scan, gap: &Gap) -> StorageError {
-    let before = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == Kind::Entry);
+    let before = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == RecordKind::Entry);
     segment.damaged(gap.at, before.map(|record| record.header.id.index + 1), "checksum mismatch in a record header")
 }
 
 /// Whether the command and the body of a record are intact.
-pub fn is_intact(segment: &Segment, record: &Record) -> Result<bool, StorageError> {
+pub fn is_intact(segment: &Segment, record: &ScannedRecord) -> Result<bool, StorageError> {
     let (position, mut unreadable) = (&record.position, BTreeSet::new());
     let head = segment.read_around(position.offset as u64, position.command_at(), &mut unreadable)?;
-    let body = segment.read_around(position.body_at(), position.body_at() + position.body as u64, &mut unreadable)?;
+    let body =
+        segment.read_around(position.body_at(), position.body_at() + position.body_bytes as u64, &mut unreadable)?;
     let is_body_intact = unreadable.is_empty() && corrupt_block(&head, 0, &body).is_none();
     Ok(is_body_intact && command(segment, record)?.is_some())
 }
 
 /// The command of a record; `None` if it is damaged.
-pub fn command(segment: &Segment, record: &Record) -> Result<Option<Vec<u8>>, StorageError> {
+pub fn command(segment: &Segment, record: &ScannedRecord) -> Result<Option<Vec<u8>>, StorageError> {
     let (from, mut unreadable) = (record.position.command_at(), BTreeSet::new());
-    let command = segment.read_around(from, from + record.position.command as u64, &mut unreadable)?;
+    let command = segment.read_around(from, from + record.position.command_bytes as u64, &mut unreadable)?;
     let is_intact = unreadable.is_empty() && crc32c::crc32c(&command) == record.header.command_crc;
     Ok(is_intact.then_some(command))
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::Segment;
-use super::format::{HEADER_BYTES, Kind, ROW_BYTES, Row};
-use super::scan::{Record, Scan, command, record_at, scan};
+use super::format::{HEADER_BYTES, ROW_BYTES, RecordKind, SealRow};
+use super::scan::{Scan, ScannedRecord, command, record_at, scan};
 use crate::error::StorageError;
 
 /// The rows of a sealed segment that are readable: from its Seal record, or if that is damaged, from its intact
 /// headers.
-pub fn readable_rows(segment: &Segment) -> Result<Vec<Row>, StorageError> {
+pub fn readable_rows(segment: &Segment) -> Result<Vec<SealRow>, StorageError> {
     match read_seal(segment)? {
         Some(rows) => Ok(rows),
         None => Ok(rows_of(&scan(segment)?)),
@@ -17,26 +17,23 @@ pub fn readable_rows(segment: &Segment) -> Result<Vec<Row>, StorageError> {
 }
 
 /// The rows of the records that a scan found.
-pub fn rows_of(scan: &Scan) -> Vec<Row> {
+pub fn rows_of(scan: &Scan) -> Vec<SealRow> {
     scan.records.iter().filter_map(row_of).collect()
 }
 
-fn row_of(record: &Record) -> Option<Row> {
-    let Record { header, position } = *record;
-    matches!(header.kind, Kind::Entry | Kind::Import | Kind::Truncate | Kind::Repair).then_some(Row {
-        kind: header.kind,
-        id: header.id,
-        position,
-    })
+fn row_of(record: &ScannedRecord) -> Option<SealRow> {
+    let ScannedRecord { header, position } = *record;
+    matches!(header.kind, RecordKind::Entry | RecordKind::Import | RecordKind::Truncate | RecordKind::Repair)
+        .then_some(SealRow { kind: header.kind, id: header.id, position })
 }
 
 /// The rows in the Seal record; `None` if the segment is not sealed, or the trailer or the Seal record is damaged.
-pub fn read_seal(segment: &Segment) -> Result<Option<Vec<Row>>, StorageError> {
+pub fn read_seal(segment: &Segment) -> Result<Option<Vec<SealRow>>, StorageError> {
     let Some(offset) = read_trailer(segment)? else { return Ok(None) };
-    let seal = record_at(segment, offset)?.filter(|record| record.header.kind == Kind::Seal);
+    let seal = record_at(segment, offset)?.filter(|record| record.header.kind == RecordKind::Seal);
     let Some(seal) = seal else { return Ok(None) };
     let Some(rows) = command(segment, &seal)? else { return Ok(None) };
-    Ok(rows.chunks(ROW_BYTES).map(|row| Row::decode(&segment.header, row)).collect())
+    Ok(rows.chunks(ROW_BYTES).map(|row| SealRow::decode(&segment.header, row)).collect())
 }
 
 /// The offset of the Seal record according to the trailer.

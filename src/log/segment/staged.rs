@@ -11,16 +11,16 @@ const ARENA_BYTES_KEPT: usize = 1 << 20;
 
 /// Small parts are copied one after the other into the arena; large bodies are kept by reference.
 #[derive(Default)]
-pub struct Staged {
+pub struct StagedRecords {
     arena: Vec<u8>,
     /// Each large body, with its position in the arena.
     bodies: Vec<(usize, Bytes)>,
 }
 
-impl Staged {
+impl StagedRecords {
     /// With the header of a segment as the first bytes.
-    pub fn with_header(segment: &SegmentHeader) -> Staged {
-        Staged { arena: segment.encode().to_vec(), bodies: Vec::new() }
+    pub fn with_header(segment: &SegmentHeader) -> StagedRecords {
+        StagedRecords { arena: segment.encode().to_vec(), bodies: Vec::new() }
     }
 
     /// All staged bytes, in order.
@@ -47,12 +47,12 @@ impl Staged {
         encode_record(segment, position.offset, record, body, &mut self.arena);
         self.arena.extend_from_slice(command);
         self.pad(position.body_at() - position.command_at() - command.len() as u64);
-        if position.body >= LARGE_BODY_BYTES {
+        if position.body_bytes >= LARGE_BODY_BYTES {
             self.bodies.push((self.arena.len(), body.clone()))
         } else {
             self.arena.extend_from_slice(body)
         }
-        self.pad(position.end() - position.body_at() - position.body as u64);
+        self.pad(position.end() - position.body_at() - position.body_bytes as u64);
     }
 
     fn pad(&mut self, bytes: u64) {

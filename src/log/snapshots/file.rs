@@ -112,10 +112,11 @@ pub fn stage(
     let what = SnapshotId { last, meta: meta.clone() };
     let mut staged =
         StagedSnapshot { disk: disk.clone(), temporary: temporary.clone(), what, bytes: 0, is_placed: false };
-    let mut sink = Sink { file: &*file, release, offset: 0, buffer: Vec::with_capacity(BUFFER_BYTES), crc: 0 };
-    write_items(&mut sink, last, meta, items, &io("write"))?;
+    let mut output =
+        SnapshotOutput { file: &*file, release, offset: 0, buffer: Vec::with_capacity(BUFFER_BYTES), crc: 0 };
+    write_items(&mut output, last, meta, items, &io("write"))?;
     file.sync_data().map_err(io("sync"))?;
-    staged.bytes = sink.offset;
+    staged.bytes = output.offset;
     Ok(staged)
 }
 
@@ -162,28 +163,28 @@ impl Drop for StagedSnapshot {
 }
 
 fn write_items(
-    sink: &mut Sink<'_>,
+    output: &mut SnapshotOutput<'_>,
     last: EntryId,
     meta: &Bytes,
     items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
     io: &dyn Fn(std::io::Error) -> StorageError,
 ) -> Result<(), StorageError> {
-    sink.put(&encode_header(last)).and_then(|()| sink.item(meta)).map_err(io)?;
+    output.put(&encode_header(last)).and_then(|()| output.item(meta)).map_err(io)?;
     let mut count = 0u64;
     for item in items {
-        sink.item(&item?).map_err(io)?;
+        output.item(&item?).map_err(io)?;
         count += 1;
     }
     let mut end = [0; END_BYTES as usize];
     put_u32(&mut end, 0, END);
     put_u64(&mut end, 8, count);
-    put_u32(&mut end, 16, sink.crc);
+    put_u32(&mut end, 16, output.crc);
     let crc = crc32c::crc32c(&end[8..]);
     put_u32(&mut end, 4, crc);
-    sink.put(&end).and_then(|()| sink.flush()).map_err(io)
+    output.put(&end).and_then(|()| output.flush()).map_err(io)
 }
 
-struct Sink<'a> {
+struct SnapshotOutput<'a> {
     file: &'a dyn DiskFile,
     release: &'a dyn Fn() -> bool,
     offset: u64,
@@ -191,7 +192,7 @@ struct Sink<'a> {
     crc: u32,
 }
 
-impl Sink<'_> {
+impl SnapshotOutput<'_> {
     fn item(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         if bytes.len() > ITEM_BYTES_MAX {
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "an item exceeds 8 MiB"));
@@ -256,7 +257,7 @@ fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageE
 pub struct SnapshotReader {
     pub last: EntryId,
     pub meta: Bytes,
-    input: Input,
+    input: SnapshotInput,
     items: u64,
     ended: bool,
 }
@@ -294,7 +295,8 @@ impl SnapshotReader {
         };
         let file = disk.open(name).map_err(io("open"))?;
         let length = file.length().map_err(io("stat"))?;
-        let mut input = Input { file, read, path: path.clone(), length, offset: 0, buffer: Bytes::new(), crc: 0 };
+        let mut input =
+            SnapshotInput { file, read, path: path.clone(), length, offset: 0, buffer: Bytes::new(), crc: 0 };
         let header = input.take(HEADER_BYTES)?;
         let last = decode_header(&header).map_err(|error| error.into_error(path))?;
         let Some(meta) = input.item()? else { return Err(input.damaged("there is no meta item")) };
@@ -339,7 +341,7 @@ impl Iterator for SnapshotReader {
 type Read = fn(&(dyn DiskFile + 'static), u64, &mut [u8]) -> std::io::Result<()>;
 
 /// A file that is read once, from start to end.
-struct Input {
+struct SnapshotInput {
     file: Arc<dyn DiskFile>,
     read: Read,
     path: String,
@@ -350,7 +352,7 @@ struct Input {
     crc: u32,
 }
 
-impl Input {
+impl SnapshotInput {
     fn remaining(&self) -> u64 {
         self.length - self.offset + self.buffer.len() as u64
     }

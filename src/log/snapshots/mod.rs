@@ -24,7 +24,7 @@ impl Log {
         meta: Bytes,
         items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
     ) -> Result<(), StorageError> {
-        let _one_at_a_time = self.runner.snapshots.lock();
+        let _one_at_a_time = self.runner.snapshot_lock.lock();
         self.publish(self.stage(file::own_name(last), last, &meta, items)?)
     }
 
@@ -41,7 +41,7 @@ impl Log {
 
     /// Make a staged snapshot the newest one.
     pub fn place_snapshot(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
-        let _one_at_a_time = self.runner.snapshots.lock();
+        let _one_at_a_time = self.runner.snapshot_lock.lock();
         self.publish(staged)
     }
 
@@ -58,7 +58,7 @@ impl Log {
     fn publish(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
         let what = staged.what().clone();
         let placed = staged.publish();
-        let mut newest = self.runner.newest.lock();
+        let mut newest = self.runner.newest_snapshot.lock();
         // One that was staged long ago may be older than the newest.
         let newer = newest.take().filter(|known| known.last.index > what.last.index);
         *newest = placed.is_ok().then(|| newer.unwrap_or(what));
@@ -85,7 +85,7 @@ impl Log {
     /// the file, like [`open_snapshot`](Self::open_snapshot), if none was opened or written yet, or if it was found
     /// damaged.
     pub fn newest_snapshot(&self) -> Result<Option<SnapshotId>, StorageError> {
-        let known = self.runner.newest.lock().clone();
+        let known = self.runner.newest_snapshot.lock().clone();
         match known {
             Some(known) => Ok(Some(known)),
             None => Ok(self.open_snapshot()?.map(|reader| reader.what())),
@@ -95,9 +95,9 @@ impl Log {
     /// Open the newest valid snapshot. Damaged ones are skipped; that is an error only if the log was purged beyond the
     /// snapshot that was found.
     pub fn open_snapshot(&self) -> Result<Option<SnapshotReader>, StorageError> {
-        let _not_while_written = self.runner.snapshots.lock();
+        let _not_while_written = self.runner.snapshot_lock.lock();
         let opened = file::open_newest(&*self.shared.disk);
-        *self.runner.newest.lock() = match &opened {
+        *self.runner.newest_snapshot.lock() = match &opened {
             Ok((Some(reader), None)) => Some(reader.what()),
             _ => None,
         };
@@ -134,12 +134,12 @@ impl Log {
     /// snapshot.
     pub fn verify_snapshot(&self) -> Result<u64, StorageError> {
         let newest = {
-            let _not_while_written = self.runner.snapshots.lock();
+            let _not_while_written = self.runner.snapshot_lock.lock();
             file::open_unverified(&*self.shared.disk)
         };
         let verified = newest.and_then(|newest| newest.map_or(Ok(0), SnapshotReader::verify));
         if verified.is_err() {
-            self.runner.newest.lock().take();
+            self.runner.newest_snapshot.lock().take();
         }
         verified
     }

@@ -11,7 +11,7 @@ use super::super::{Entry, EntryId, Log, StorageError, Threading};
 use super::rig::snapshot;
 use super::{SEGMENT_BYTES, append, body, callback, entry, header_of, last_segment, open, open_with, purge, written};
 use crate::disk::simulated::{SimulatedDisk, Survival};
-use crate::segment::format::Kind;
+use crate::segment::format::RecordKind;
 use crate::segment::scan::scan;
 
 #[test]
@@ -219,7 +219,8 @@ fn a_damaged_mark_loses_nothing() {
     let segment = Segment::open(disk.open(&name).unwrap(), name.clone()).unwrap();
     let records = scan(&segment).unwrap().records;
     let mut pairs = records.iter().zip(&records[1..]);
-    let (mark, _) = pairs.find(|(a, b)| (a.header.kind, b.header.kind) == (Kind::Mark, Kind::Entry)).unwrap();
+    let (mark, _) =
+        pairs.find(|(a, b)| (a.header.kind, b.header.kind) == (RecordKind::Mark, RecordKind::Entry)).unwrap();
     assert!(disk.flip_bit(&name, mark.position.command_at(), 1));
     let log = open(&disk, 2).unwrap();
     assert_eq!(log.entries(0, 99, usize::MAX, true).unwrap(), entries);

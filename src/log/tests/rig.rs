@@ -15,7 +15,7 @@ use super::{body, entry};
 use crate::disk::simulated::{SimulatedDisk, Survival};
 
 #[derive(Clone, Debug, Default)]
-pub struct State {
+pub struct ExpectedLog {
     pub entries: BTreeMap<u64, Entry>,
     pub purged: Option<EntryId>,
     pub vote: Option<Bytes>,
@@ -23,7 +23,7 @@ pub struct State {
     imports: BTreeMap<u64, Bytes>,
 }
 
-impl State {
+impl ExpectedLog {
     pub fn first(&self) -> u64 {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
@@ -80,7 +80,7 @@ pub struct Rig {
     pub disk: SimulatedDisk,
     log: Option<Log>,
     options: Options,
-    pub states: Vec<State>,
+    pub states: Vec<ExpectedLog>,
     acknowledged: Arc<AtomicUsize>,
     term: u64,
     /// Bodies that were reclaimed once. They may still be stored.
@@ -99,7 +99,7 @@ impl Rig {
             disk: SimulatedDisk::new(),
             log: None,
             options,
-            states: vec![State::default()],
+            states: vec![ExpectedLog::default()],
             acknowledged: Arc::default(),
             term: 1,
             dead: BTreeSet::new(),
@@ -126,7 +126,7 @@ impl Rig {
         (rig, false)
     }
 
-    pub fn state(&self) -> &State {
+    pub fn state(&self) -> &ExpectedLog {
         &self.states[self.states.len() - 1]
     }
 
@@ -201,7 +201,7 @@ impl Rig {
         })
     }
 
-    fn change(&mut self, change: impl FnOnce(&mut State)) {
+    fn change(&mut self, change: impl FnOnce(&mut ExpectedLog)) {
         let mut next = self.state().clone();
         change(&mut next);
         self.states.push(next);
@@ -345,7 +345,7 @@ impl Rig {
     pub fn verify(&mut self) {
         let acknowledged = self.acknowledged();
         let held = self.read_all();
-        let fits = |state: &State| {
+        let fits = |state: &ExpectedLog| {
             (state.purged, state.last(), &state.vote) == (held.purged, held.last(), &held.vote)
                 && state.entries == held.entries
         };
@@ -366,11 +366,11 @@ impl Rig {
         self.verify_snapshot();
     }
 
-    fn fail(&self, held: &State, fits: &dyn Fn(&State) -> bool) -> ! {
+    fn fail(&self, held: &ExpectedLog, fits: &dyn Fn(&ExpectedLog) -> bool) -> ! {
         let acknowledged = self.acknowledged();
         let states = &self.states[acknowledged..];
         let bodies = states.iter().find(|state| fits(state)).map(|state| self.bodies_fit(state));
-        let short = |state: &State| {
+        let short = |state: &ExpectedLog| {
             format!("{:?} {:?} {:?} {:?}", state.purged, state.last(), state.vote, state.entries.keys())
         };
         let wanted: Vec<String> = states.iter().map(short).collect();
@@ -381,7 +381,7 @@ impl Rig {
         );
     }
 
-    fn read_all(&self) -> State {
+    fn read_all(&self) -> ExpectedLog {
         let log = self.log();
         let state = log.state();
         assert_eq!(state.last, state.durable, "everything is durable after opening");
@@ -389,13 +389,13 @@ impl Rig {
         let from = state.last_purged.map_or(0, |purged| purged.index + 1);
         entries.iter().zip(from..).for_each(|(entry, index)| assert_eq!(entry.id.index, index, "a missing entry"));
         let entries: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.id.index, entry)).collect();
-        let held = State { entries, purged: state.last_purged, vote: log.vote(), ..State::default() };
+        let held = ExpectedLog { entries, purged: state.last_purged, vote: log.vote(), ..ExpectedLog::default() };
         assert_eq!(held.last(), state.last);
         held
     }
 
     /// Check that every body is stored with the right bytes, unless it was reclaimed.
-    pub fn bodies_fit(&self, state: &State) -> Result<(), String> {
+    pub fn bodies_fit(&self, state: &ExpectedLog) -> Result<(), String> {
         for index in 0..state.next().max(state.imports.keys().next_back().map_or(0, |last| last + 1)) {
             let dead = self.dead.contains(&index) && !state.entries.contains_key(&index);
             let want = state.body(index);

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::options::Options;
-use crate::segment::format::{HEADER_BYTES, Kind, NO_ID, Position, RecordHeader, RecordedState, SegmentHeader};
-use crate::segment::staged::Staged;
+use crate::segment::format::{HEADER_BYTES, NO_ID, Position, RecordHeader, RecordKind, RecordedState, SegmentHeader};
+use crate::segment::staged::StagedRecords;
 use crate::segment::{IndexBounds, Segment, segment_name};
 use crate::space::{allocate, rename};
 
@@ -37,17 +37,18 @@ pub fn create_segment(
     let (file, temporary) = open_file(disk, spare, sequence).map_err(io("create"))?;
     allocate(&*file, header.bytes).map_err(io("allocate"))?;
     let command = recorded.encode();
-    let position = Position { segment: sequence, offset: HEADER_BYTES as u32, command: command.len() as u32, body: 0 };
+    let position =
+        Position { segment: sequence, offset: HEADER_BYTES as u32, command_bytes: command.len() as u32, body_bytes: 0 };
     let record = RecordHeader {
-        kind: Kind::State,
+        kind: RecordKind::State,
         id: NO_ID,
         durable: 0,
         controls: 1,
-        command: position.command,
-        body: 0,
+        command_bytes: position.command_bytes,
+        body_bytes: 0,
         command_crc: crc32c::crc32c(&command),
     };
-    let mut staged = Staged::with_header(&header);
+    let mut staged = StagedRecords::with_header(&header);
     staged.push(&header, &position, &record, &command, &Bytes::new());
     file.write_at(0, &mut staged.slices()).map_err(io("write"))?;
     file.sync_data().map_err(io("sync"))?;

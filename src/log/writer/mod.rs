@@ -19,9 +19,9 @@ use super::memory::index::BodyPosition;
 use super::memory::queue::{Batch, Done, Job, Memory, Shared, Work};
 use super::segment::Segment;
 use super::segment::format::{
-    HEADER_BYTES, Kind, NO_ID, Position, ROW_BYTES, RecordHeader, RecordedState, Row, encode_id,
+    HEADER_BYTES, NO_ID, Position, ROW_BYTES, RecordHeader, RecordKind, RecordedState, SealRow, encode_id,
 };
-use super::segment::staged::Staged;
+use super::segment::staged::StagedRecords;
 use create::create_segment;
 use zeros::Zeros;
 
@@ -36,9 +36,9 @@ pub struct Writer {
     marked: u64,
     controls: u32,
     /// The rows of the next Seal record.
-    rows: Vec<Row>,
+    rows: Vec<SealRow>,
     recorded: RecordedState,
-    staged: Staged,
+    staged: StagedRecords,
     zeros: Zeros,
 }
 
@@ -48,12 +48,12 @@ pub struct Tail {
     pub end: u64,
     pub marked: u64,
     pub controls: u32,
-    pub rows: Vec<Row>,
+    pub rows: Vec<SealRow>,
     pub recorded: RecordedState,
 }
 
 /// What a batch contains. The index learns the positions when the batch is durable.
-enum Written {
+enum Completion {
     Entry { index: u64, serial: u64, position: Position },
     Import { index: u64, serial: u64, position: Position },
     Done(Done),
@@ -142,44 +142,44 @@ impl Writer {
         self.sync()
     }
 
-    fn write_job(&mut self, job: Job) -> Result<Option<Written>, StorageError> {
+    fn write_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
         match job {
             Job::Entry { id, serial, command, body } => {
-                let position = self.put(Kind::Entry, id, &command, &body)?;
+                let position = self.put(RecordKind::Entry, id, &command, &body)?;
                 self.recorded.last = Some(id);
-                Ok(Some(Written::Entry { index: id.index, serial, position }))
+                Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
             Job::Import { index, serial, body } => {
-                let position = self.put(Kind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
-                Ok(Some(Written::Import { index, serial, position }))
+                let position = self.put(RecordKind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
+                Ok(Some(Completion::Import { index, serial, position }))
             }
             Job::Repair { id, serial, command, body } => {
-                let position = self.put(Kind::Repair, id, &command, &body)?;
-                Ok(Some(Written::Entry { index: id.index, serial, position }))
+                let position = self.put(RecordKind::Repair, id, &command, &body)?;
+                Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
             Job::Vote(vote) => {
-                self.put(Kind::Vote, NO_ID, &vote, &Bytes::new())?;
+                self.put(RecordKind::Vote, NO_ID, &vote, &Bytes::new())?;
                 self.recorded.vote = Some(vote);
                 Ok(None)
             }
             Job::Truncate { last } => {
                 let id = last.unwrap_or(EntryId { index: u64::MAX, ..NO_ID });
-                self.put(Kind::Truncate, id, &encode_id(last), &Bytes::new())?;
+                self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
                 self.recorded.last = last;
                 Ok(None)
             }
             Job::Purge { upto } => {
-                self.put(Kind::Purge, NO_ID, &encode_id(Some(upto)), &Bytes::new())?;
+                self.put(RecordKind::Purge, NO_ID, &encode_id(Some(upto)), &Bytes::new())?;
                 self.recorded.purged = Some(upto);
                 self.recorded.last = self.recorded.last.filter(|last| last.index > upto.index).or(Some(upto));
                 Ok(None)
             }
-            Job::Done(done) => Ok(Some(Written::Done(done))),
+            Job::Done(done) => Ok(Some(Completion::Done(done))),
         }
     }
 
     /// Stage one record. If the segment is full, continue in the next one.
-    fn put(&mut self, kind: Kind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
+    fn put(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
         if !self.fits(&self.position(command, body)) {
             self.roll()?;
         }
@@ -188,8 +188,8 @@ impl Writer {
             return Err(self.segment.io("write", std::io::Error::other("the record is larger than a segment")));
         }
         self.stage(kind, id, position, command, body);
-        if matches!(kind, Kind::Entry | Kind::Import | Kind::Truncate | Kind::Repair) {
-            let row = Row { kind, id, position };
+        if matches!(kind, RecordKind::Entry | RecordKind::Import | RecordKind::Truncate | RecordKind::Repair) {
+            let row = SealRow { kind, id, position };
             self.segment.bounds.add(&row);
             self.rows.push(row);
         }
@@ -200,8 +200,8 @@ impl Writer {
         Position {
             segment: self.segment.header.sequence,
             offset: self.end as u32,
-            command: command.len() as u32,
-            body: body.len() as u32,
+            command_bytes: command.len() as u32,
+            body_bytes: body.len() as u32,
         }
     }
 
@@ -212,15 +212,15 @@ impl Writer {
         seal + HEADER_BYTES as u64 <= self.segment.header.bytes
     }
 
-    fn stage(&mut self, kind: Kind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
+    fn stage(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
         self.controls += kind.is_control() as u32;
         let record = RecordHeader {
             kind,
             id,
             durable: self.synced as u32,
             controls: self.controls,
-            command: position.command,
-            body: position.body,
+            command_bytes: position.command_bytes,
+            body_bytes: position.body_bytes,
             command_crc: crc32c::crc32c(command),
         };
         self.staged.push(&self.segment.header, &position, &record, command, body);
@@ -256,7 +256,7 @@ impl Writer {
     }
 
     fn put_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
-        self.put(Kind::Mark, NO_ID, &encode_id(committed), &Bytes::new())?;
+        self.put(RecordKind::Mark, NO_ID, &encode_id(committed), &Bytes::new())?;
         self.recorded.committed = committed;
         Ok(())
     }
@@ -278,7 +278,7 @@ impl Writer {
         let mut rows = Vec::with_capacity(self.rows.len() * ROW_BYTES);
         self.rows.drain(..).for_each(|row| row.encode(&mut rows));
         let position = self.position(&rows, &Bytes::new());
-        self.stage(Kind::Seal, NO_ID, position, &rows, &Bytes::new());
+        self.stage(RecordKind::Seal, NO_ID, position, &rows, &Bytes::new());
         self.flush()?;
         // Before the trailer gives a truncated file its length back.
         let loss = self.segment.loss().unwrap_or_default();
@@ -309,14 +309,14 @@ impl Writer {
     }
 
     /// After the sync: publish the positions of the records, then call the callbacks.
-    fn complete(&mut self, written: Vec<Written>) -> bool {
+    fn complete(&mut self, written: Vec<Completion>) -> bool {
         let mut memory = self.shared.memory.lock();
         let mut calls = Vec::new();
         for one in written {
             match one {
-                Written::Entry { index, serial, position } => entry_durable(&mut memory, index, serial, position),
-                Written::Import { index, serial, position } => import_durable(&mut memory, index, serial, position),
-                Written::Done(done) => calls.push(done),
+                Completion::Entry { index, serial, position } => entry_durable(&mut memory, index, serial, position),
+                Completion::Import { index, serial, position } => import_durable(&mut memory, index, serial, position),
+                Completion::Done(done) => calls.push(done),
             }
         }
         memory.cache.evict();
@@ -328,7 +328,7 @@ impl Writer {
     }
 
     /// Close the log for writing, and pass the error to all callbacks in order.
-    fn fail(&mut self, error: StorageError, written: Vec<Written>, rest: Vec<Job>) -> bool {
+    fn fail(&mut self, error: StorageError, written: Vec<Completion>, rest: Vec<Job>) -> bool {
         tracing::error!(%error, "the log failed and is closed for writing");
         let error = Arc::new(error);
         let mut memory = self.shared.memory.lock();
@@ -337,7 +337,7 @@ impl Writer {
         let on_failure = std::mem::take(&mut memory.on_failure);
         drop(memory);
         let waiting =
-            written.into_iter().filter_map(|one| if let Written::Done(done) = one { Some(done) } else { None });
+            written.into_iter().filter_map(|one| if let Completion::Done(done) = one { Some(done) } else { None });
         let later =
             rest.into_iter().chain(queued).filter_map(|job| if let Job::Done(done) = job { Some(done) } else { None });
         waiting.chain(later).for_each(|done| done(Err(error.clone())));
@@ -350,7 +350,7 @@ fn entry_durable(memory: &mut Memory, index: u64, serial: u64, position: Positio
     if memory.cache.set_durable(index, serial) {
         memory.index.entry_written(index, position);
         memory.durable_next = memory.durable_next.max(index + 1);
-    } else if position.body > 0 {
+    } else if position.body_bytes > 0 {
         memory.index.dead.push(position);
     }
 }
@@ -358,7 +358,7 @@ fn entry_durable(memory: &mut Memory, index: u64, serial: u64, position: Positio
 fn import_durable(memory: &mut Memory, index: u64, serial: u64, position: Position) {
     if memory.imports.get(&index).is_some_and(|(newest, _)| *newest == serial) {
         memory.imports.remove(&index);
-        memory.index.set_body(index, BodyPosition { kind: Kind::Import, position });
+        memory.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
     } else {
         memory.index.dead.push(position);
     }
