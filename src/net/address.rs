@@ -173,11 +173,11 @@ fn reason(error: &std::io::Error) -> String {
 /// A cache of resolved names, for callers that cannot wait. Names in use are refreshed in the background.
 #[derive(Clone, Default)]
 pub struct Resolver {
-    names: Arc<Mutex<BTreeMap<NodeAddress, Name>>>,
+    names: Arc<Mutex<BTreeMap<NodeAddress, CachedLookup>>>,
 }
 
 #[derive(Default)]
-struct Name {
+struct CachedLookup {
     /// From the last successful lookup.
     address: Option<SocketAddr>,
     /// When the last lookup ended; `None`: there was none yet.
@@ -187,7 +187,7 @@ struct Name {
     in_progress: bool,
 }
 
-impl Name {
+impl CachedLookup {
     fn is_due(&self) -> bool {
         let age_max = if self.failed { RETRY_AFTER } else { REFRESH_AFTER };
         !self.in_progress && self.looked_up_at.is_none_or(|at| at.elapsed() >= age_max)
@@ -230,7 +230,7 @@ impl Resolver {
             _ => {}
         }
         let (failed, address) = (result.is_err(), result.ok().or(name.address));
-        *name = Name { address, looked_up_at: Some(Instant::now()), failed, in_progress: false };
+        *name = CachedLookup { address, looked_up_at: Some(Instant::now()), failed, in_progress: false };
     }
 }
 

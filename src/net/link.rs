@@ -6,7 +6,7 @@
 use super::frame::{self, Direction, Frame, Outgoing, WriteDeadline, write_frames};
 use super::handshake::{self, Hello};
 use super::identity::{AdmissionCheck, Identity, NodeId};
-use super::keys::Peer;
+use super::keys::PeerCertificate;
 use super::message::{KIND_REFUSED, KIND_REJECTED, Message, NOTHING_LISTENS, NetError, Purpose};
 use super::tls;
 use super::tls_error::DateError;
@@ -41,10 +41,10 @@ const _: () = assert!(IN_FLIGHT_BYTES_MAX > 2 * (FRAME_HEADER_BYTES_MAX + FRAME_
 /// A link to one address for one purpose. Clones share the connection.
 #[derive(Clone)]
 pub struct Link {
-    inner: Arc<Inner>,
+    state: Arc<LinkState>,
 }
 
-struct Inner {
+struct LinkState {
     own: Identity,
     address: SocketAddr,
     expected: Option<NodeId>,
@@ -109,12 +109,12 @@ impl Link {
     ) -> Link {
         let (connection, in_flight) = (Default::default(), Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)));
         let (failures, refused) = Default::default();
-        let inner = Inner { own, address, expected, purpose, admission, connection, failures, refused, in_flight };
-        Link { inner: Arc::new(inner) }
+        let state = LinkState { own, address, expected, purpose, admission, connection, failures, refused, in_flight };
+        Link { state: Arc::new(state) }
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.inner.address
+        self.state.address
     }
 
     /// Send a message and wait for the response until the deadline.
@@ -129,9 +129,9 @@ impl Link {
         message: Message,
         deadline: Instant,
     ) -> Result<impl Future<Output = Result<Message, NetError>> + Send + 'static + use<>, NetError> {
-        let address = self.inner.address;
+        let address = self.state.address;
         let bytes = checked_bytes(&message)?;
-        let queued = timeout_at(deadline.into(), self.inner.clone().queue(message, bytes));
+        let queued = timeout_at(deadline.into(), self.state.clone().queue(message, bytes));
         let call = queued
             .await
             .map_err(|_| NetError::Connect { address, why: "not connected before the deadline".into() })??;
@@ -148,7 +148,7 @@ fn checked_bytes(message: &Message) -> Result<u32, NetError> {
     }
 }
 
-impl Inner {
+impl LinkState {
     async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<QueuedCall, NetError> {
         let broken = |why: String| NetError::Broken { address: self.address, why };
         let failures_before = self.failures.lock().count;
@@ -227,7 +227,7 @@ impl Inner {
     }
 
     /// Returns the server too, if this process has keys.
-    async fn connect_and_shake_hands(&self) -> std::io::Result<(Wire, Option<Peer>)> {
+    async fn connect_and_shake_hands(&self) -> std::io::Result<(Wire, Option<PeerCertificate>)> {
         let hello = Hello {
             cluster: self.own.cluster,
             node: self.own.node,
@@ -266,7 +266,7 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
 impl Connection {
     /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the key of the
     /// other end is no longer accepted.
-    fn run(Wire { read, write }: Wire, peer: Option<Peer>) -> Connection {
+    fn run(Wire { read, write }: Wire, peer: Option<PeerCertificate>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
         let writer = Arc::new(Writer::new(Box::pin(write_requests(write, frames))));

@@ -13,7 +13,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 const _: () = assert!(RESPONSE_BYTES_MAX >= FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX);
 
 /// A request in progress, with its permits.
-pub(super) struct Admitted {
+pub(super) struct CallInProgress {
     pub number: u64,
     pub permit: OwnedSemaphorePermit,
     pub request_bytes: OwnedSemaphorePermit,
@@ -37,7 +37,7 @@ impl Responses {
     /// Wait until there is space for a response of the expected size, then make it and queue it.
     pub(super) async fn send(
         self,
-        call: Admitted,
+        call: CallInProgress,
         expected_bytes: usize,
         response: impl Future<Output = Message>,
     ) -> Result<()> {

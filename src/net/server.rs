@@ -5,9 +5,9 @@ use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::gossip;
 use super::handshake::{self, Hello};
 use super::identity::{Caller, Identity, NodeId, Rejection, Start};
-use super::keys::Peer;
+use super::keys::PeerCertificate;
 use super::message::{KIND_LEDGER, KIND_REJECTED, Message};
-use super::responses::{Admitted, Responses, permits};
+use super::responses::{CallInProgress, Responses, permits};
 use super::tls;
 use super::wire::{Listener, Wire};
 use futures_util::FutureExt;
@@ -85,7 +85,7 @@ struct Accepted {
     wire: Wire,
     hello: Hello,
     /// `None`: this process has no keys.
-    peer: Option<Peer>,
+    peer: Option<PeerCertificate>,
 }
 
 /// Accepts links until it is stopped.
@@ -179,7 +179,7 @@ impl<H: Handler> Server<H> {
         };
         let mut both = tokio::io::join(&mut wire.read, &mut wire.write);
         let admit = |node, start: &Start| self.handler.admit(node, start);
-        let hello = handshake::accept(&mut both, &self.own, peer.as_ref().map(Peer::role), admit).await?;
+        let hello = handshake::accept(&mut both, &self.own, peer.as_ref().map(PeerCertificate::role), admit).await?;
         Ok(Accepted { wire, hello, peer })
     }
 
@@ -217,7 +217,7 @@ impl<H: Handler> Server<H> {
         &self,
         read: impl AsyncRead + Unpin,
         caller: &Caller,
-        mut unrecorded_peer: Option<Peer>,
+        mut unrecorded_peer: Option<PeerCertificate>,
         request_bytes: Arc<Semaphore>,
         responses: Responses,
         disconnected: CancellationToken,
@@ -237,7 +237,7 @@ impl<H: Handler> Server<H> {
             if frame.message.kind == KIND_REJECTED && caller.node.is_some() {
                 return Err(handshake::rejected(&frame.message.header, |rejection| self.handler.expelled(rejection)));
             }
-            let call = Admitted { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
+            let call = CallInProgress { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
             if let (KIND_LEDGER, Some(keys)) = (frame.message.kind, &self.own.keys) {
                 let response = gossip::respond(keys.clone(), caller.clone(), frame.message);
                 let respond = responses.clone().send(call, keys.ledger().bytes(), response);

@@ -6,7 +6,7 @@
 //! that says so.
 
 use super::frame::{self, Direction, Frame};
-use super::keys::{Keys, Peer, Role};
+use super::keys::{Keys, PeerCertificate, Role};
 use super::message::Message;
 use super::tls_error::{DateError, NEW_KEYS, REVOKED, describe};
 use super::wire::Wire;
@@ -26,7 +26,7 @@ const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller a certifi
 const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client's: see `keelfs keys --help`";
 
 /// The caller's end. Returns the encrypted connection, and the server.
-pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(Wire, Peer)> {
+pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
     let name = Role::Node.server_name();
     let stream = TlsConnector::from(keys.client_config()).connect(name, join(read, write)).await.map_err(described)?;
     match keys.peer(stream.get_ref().1.peer_certificates()) {
@@ -36,7 +36,7 @@ pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(
 }
 
 /// The server's end. Returns the encrypted connection, and the caller.
-pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Result<(Wire, Peer)> {
+pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
     let mut first = [0; 2];
     read.read_exact(&mut first).await?;
     let both = join(std::io::Cursor::new(first).chain(read), write);
@@ -75,7 +75,7 @@ pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
 }
 
 /// Resolves, with the reason, when the key of the other end is no longer accepted. `None`: it has none.
-pub(super) async fn no_longer_accepted(peer: Option<Peer>) -> String {
+pub(super) async fn no_longer_accepted(peer: Option<PeerCertificate>) -> String {
     match peer {
         Some(peer) => peer.refused().await,
         None => std::future::pending().await,

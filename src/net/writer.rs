@@ -9,9 +9,9 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-pub(super) struct Writer(Mutex<Driven>);
+pub(super) struct Writer(Mutex<WriterState>);
 
-struct Driven {
+struct WriterState {
     /// Writes the queued frames. Returns why it has ended.
     writing: MaybeDone<BoxFuture<'static, String>>,
     task: Waker,
@@ -19,28 +19,28 @@ struct Driven {
 
 impl Writer {
     pub(super) fn new(writing: BoxFuture<'static, String>) -> Writer {
-        Writer(Mutex::new(Driven { writing: maybe_done(writing), task: Waker::noop().clone() }))
+        Writer(Mutex::new(WriterState { writing: maybe_done(writing), task: Waker::noop().clone() }))
     }
 
     /// For the link's task. Returns why the writing has ended.
     pub(super) async fn drive(&self) -> String {
         poll_fn(|context| {
-            let mut driven = self.0.lock();
-            driven.task.clone_from(context.waker());
-            let _ = driven.poll(context.waker());
-            Pin::new(&mut driven.writing).take_output().map_or(Poll::Pending, Poll::Ready)
+            let mut state = self.0.lock();
+            state.task.clone_from(context.waker());
+            let _ = state.poll(context.waker());
+            Pin::new(&mut state.writing).take_output().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
 
     /// Queue a frame, and write as much as the connection takes without waiting. The link's task writes the rest.
     pub(super) fn write_now(&self, queue: impl FnOnce()) {
-        let Some(mut driven) = self.0.try_lock() else { return queue() };
+        let Some(mut state) = self.0.try_lock() else { return queue() };
         // So that the queue does not wake the task.
-        let _ = driven.poll(Waker::noop());
+        let _ = state.poll(Waker::noop());
         queue();
-        let task = driven.task.clone();
-        if driven.poll(&task).is_ready() {
+        let task = state.task.clone();
+        if state.poll(&task).is_ready() {
             task.wake();
         }
     }
@@ -51,7 +51,7 @@ impl Writer {
     }
 }
 
-impl Driven {
+impl WriterState {
     fn poll(&mut self, waker: &Waker) -> Poll<()> {
         match &mut self.writing {
             MaybeDone::Gone => Poll::Pending,

@@ -1,7 +1,7 @@
 //! The authority of a cluster: it creates the keys of nodes and clients, and revokes them.
 
 use super::Keys;
-use super::certificate::{LIMITED, Limit, Role, Serial, Subject};
+use super::certificate::{Limit, Role, SCOPED_NAME, Serial, Subject};
 use super::files::{
     AUTHORITY, AUTHORITY_KEY, CERTIFICATE, FILE_BYTES_MAX, KEY, KeyTexts, KeysError, NewFile, REVOKED, Result, Secret,
     bad, certificates, check_unencrypted, failed, read, read_revoked, replace, write_new,
@@ -109,7 +109,7 @@ pub fn issue(authority_directory: &Path, directory: &Path, role: Role) -> Result
 
 /// Create the keys of a client that may use only this.
 pub fn issue_limited(authority_directory: &Path, directory: &Path, limit: &Limit) -> Result<()> {
-    create(authority_directory, directory, leaf(Role::Client, LIMITED, Some(limit))?)
+    create(authority_directory, directory, leaf(Role::Client, SCOPED_NAME, Some(limit))?)
 }
 
 fn create(authority_directory: &Path, directory: &Path, params: CertificateParams) -> Result<()> {

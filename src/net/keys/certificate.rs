@@ -51,7 +51,7 @@ pub struct Limit {
 }
 
 /// The name of the holder of a certificate with a limit, in place of a role.
-pub(super) const LIMITED: &str = "limited.keelfs";
+pub(super) const SCOPED_NAME: &str = "limited.keelfs";
 const READ: &str = "keelfs:read:";
 const WRITE: &str = "keelfs:write:";
 
@@ -95,7 +95,7 @@ impl Subject {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let is_named = |name: &ServerName| certificate.verify_is_valid_for_subject_name(name).is_ok();
         let serial = certificate.serial().into();
-        if is_named(&ServerName::try_from(LIMITED).ok()?) {
+        if is_named(&ServerName::try_from(SCOPED_NAME).ok()?) {
             let limit = Limit::from_uri(certificate.valid_uri_names().next()?)?;
             return Some(Subject { role: Role::Client, limit: Some(Arc::new(limit)), serial });
         }

@@ -49,7 +49,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use store::Store;
+use store::LedgerFile;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use trust::Trust;
@@ -66,14 +66,14 @@ pub struct Keys {
     /// They were read from here.
     directory: Arc<Path>,
     /// Connections are notified when the keys are read again, and of new revocations.
-    inner: watch::Sender<Inner>,
-    store: Arc<Mutex<Store>>,
+    loaded: watch::Sender<LoadedKeys>,
+    store: Arc<Mutex<LedgerFile>>,
     /// Held while the ledger is written.
     saving: Arc<Mutex<()>>,
 }
 
 #[derive(Clone)]
-struct Inner {
+struct LoadedKeys {
     holder: Subject,
     expires: SystemTime,
     ledger: Arc<Ledger>,
@@ -96,7 +96,7 @@ pub struct Summary {
 
 /// The other end of a connection, as its certificate proves it.
 #[derive(Clone)]
-pub(super) struct Peer {
+pub(super) struct PeerCertificate {
     holder: Subject,
     chain: Arc<[CertificateDer<'static>]>,
     /// Those of this process.
@@ -131,7 +131,7 @@ impl Keys {
     /// Read the same directory again. All clones then use the new keys for new connections, and connections that they
     /// would not accept end. On an error, the previous keys stay in use. Revoked keys stay revoked, whatever the files say.
     pub fn reload(&self) -> Result<()> {
-        self.try_reload().inspect_err(|_| self.inner.send_modify(|inner| inner.reload_failed = true))
+        self.try_reload().inspect_err(|_| self.loaded.send_modify(|loaded| loaded.reload_failed = true))
     }
 
     fn try_reload(&self) -> Result<()> {
@@ -143,9 +143,9 @@ impl Keys {
                 self.directory.display()
             ));
         }
-        self.inner.send_modify(|inner| {
-            new.learn_all(inner.ledger.entries(Scope::All));
-            *inner = new.inner.borrow().clone();
+        self.loaded.send_modify(|loaded| {
+            new.learn_all(loaded.ledger.entries(Scope::All));
+            *loaded = new.loaded.borrow().clone();
         });
         // The list takes effect even so: the other keys in it may be stolen.
         if let Err(why) = self.check_not_revoked() {
@@ -170,7 +170,7 @@ impl Keys {
         let provider = Arc::new(trust::cryptography());
         let client = client_config(provider.clone(), trust.roots.clone(), chain.clone(), key.clone_key());
         let server = server_config(provider, trust.verifier.clone(), chain.clone(), key);
-        let inner = Inner {
+        let loaded = LoadedKeys {
             holder,
             expires: trust.expiry(&chain[0])?,
             ledger: Arc::new(Ledger::new(trust, lists)),
@@ -178,25 +178,26 @@ impl Keys {
             client_config: Arc::new(client.map_err(mismatch)?),
             server_config: Arc::new(server.map_err(mismatch)?),
         };
-        let store = Arc::new(Mutex::new(Store { directory: directory.into(), scope: Scope::Revocations, saved: 0 }));
-        Ok(Keys { directory: directory.into(), inner: watch::Sender::new(inner), store, saving: Arc::default() })
+        let store =
+            Arc::new(Mutex::new(LedgerFile { directory: directory.into(), scope: Scope::Revocations, saved: 0 }));
+        Ok(Keys { directory: directory.into(), loaded: watch::Sender::new(loaded), store, saving: Arc::default() })
     }
 
     pub fn role(&self) -> Role {
-        self.inner.borrow().holder.role
+        self.loaded.borrow().holder.role
     }
 
     /// What the holder may use. `None`: everything.
     pub fn limit(&self) -> Option<Arc<Limit>> {
-        self.inner.borrow().holder.limit.clone()
+        self.loaded.borrow().holder.limit.clone()
     }
 
     pub fn serial(&self) -> Serial {
-        self.inner.borrow().holder.serial.clone()
+        self.loaded.borrow().holder.serial.clone()
     }
 
     pub fn expires(&self) -> SystemTime {
-        self.inner.borrow().expires
+        self.loaded.borrow().expires
     }
 
     /// The contents of `ca.pem`.
@@ -209,7 +210,7 @@ impl Keys {
         let (authorities, authorities_hash) = digest(ledger.trust.authorities.iter().map(|authority| &authority[..]));
         let serials = ledger.lists.iter().flat_map(|list| list.revoked.keys());
         let (revoked, revoked_hash) = digest(serials.map(Vec::as_slice));
-        let reload_failed = self.inner.borrow().reload_failed;
+        let reload_failed = self.loaded.borrow().reload_failed;
         Summary { authorities, authorities_hash, revoked, revoked_hash, reload_failed }
     }
 
@@ -221,15 +222,15 @@ impl Keys {
     }
 
     pub fn ledger(&self) -> Arc<Ledger> {
-        self.inner.borrow().ledger.clone()
+        self.loaded.borrow().ledger.clone()
     }
 
     /// Add an entry to the ledger in memory. The connections of keys that it revokes end.
     pub fn learn(&self, entry: Entry) -> std::result::Result<(), BadEntry> {
         let is_revocation = matches!(entry, Entry::Revocations(_));
         let mut is_new = Ok(false);
-        self.inner.send_if_modified(|inner| {
-            is_new = Arc::make_mut(&mut inner.ledger).add(entry);
+        self.loaded.send_if_modified(|loaded| {
+            is_new = Arc::make_mut(&mut loaded.ledger).add(entry);
             is_revocation && is_new == Ok(true)
         });
         is_new.map(drop)
@@ -245,7 +246,7 @@ impl Keys {
     /// Read the ledger in a node's data directory, and save it there from now on. The caller has locked the directory.
     pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
         self.learn_all(store::read(data)?);
-        *self.store.lock() = Store { directory: data.into(), scope: Scope::All, saved: 0 };
+        *self.store.lock() = LedgerFile { directory: data.into(), scope: Scope::All, saved: 0 };
         self.check_not_revoked()
     }
 
@@ -268,21 +269,21 @@ impl Keys {
     }
 
     pub(super) fn client_config(&self) -> Arc<ClientConfig> {
-        self.inner.borrow().client_config.clone()
+        self.loaded.borrow().client_config.clone()
     }
 
     pub(super) fn server_config(&self) -> Arc<ServerConfig> {
-        self.inner.borrow().server_config.clone()
+        self.loaded.borrow().server_config.clone()
     }
 
     /// The other end of a connection, from its verified certificate chain. `None`: the certificate names no role.
-    pub(super) fn peer(&self, chain: Option<&[CertificateDer]>) -> Option<Peer> {
+    pub(super) fn peer(&self, chain: Option<&[CertificateDer]>) -> Option<PeerCertificate> {
         let chain: Arc<[_]> = chain?.iter().map(|certificate| certificate.clone().into_owned()).collect();
-        Some(Peer { holder: Subject::of(chain.first()?)?, chain, keys: self.clone() })
+        Some(PeerCertificate { holder: Subject::of(chain.first()?)?, chain, keys: self.clone() })
     }
 }
 
-impl Peer {
+impl PeerCertificate {
     pub(super) fn role(&self) -> Role {
         self.holder.role
     }
@@ -308,7 +309,7 @@ impl Peer {
     /// Resolves, with the reason, when a handshake would no longer accept the other end: after a reload, or when its
     /// key is revoked or expires.
     pub(super) async fn refused(&self) -> String {
-        let mut changes = self.keys.inner.subscribe();
+        let mut changes = self.keys.loaded.subscribe();
         loop {
             let trust = changes.borrow_and_update().ledger.trust.clone();
             if self.is_revoked() {

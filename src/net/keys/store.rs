@@ -13,14 +13,14 @@ const LEDGER: &str = "ledger";
 const MARK: &[u8] = b"keelfs-ledger-1\n";
 
 #[derive(Clone)]
-pub(super) struct Store {
+pub(super) struct LedgerFile {
     pub(super) directory: PathBuf,
     pub(super) scope: Scope,
     /// The digest of what the next start of this process would know.
     pub(super) saved: u64,
 }
 
-impl Store {
+impl LedgerFile {
     /// Blocks until the file is durable.
     pub(super) fn write(&self, ledger: &Ledger) -> Result<()> {
         match self.scope {
