@@ -6,17 +6,18 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct EntryId {
     pub term: u64,
-    /// The leader that proposed it.
+    /// The leader that proposed the entry.
     pub node: u64,
     pub index: u64,
 }
 
-/// One entry. The log does not interpret `command`, which `raft` encodes (payload kind, stamp, request), nor `body`,
-/// the bulk data.
+/// An entry of the Raft log. This module interprets neither the command nor the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub id: EntryId,
+    /// What `raft` has encoded: the kind of the payload, the stamp and the request.
     pub command: Bytes,
+    /// The bulk data, such as the bytes of a write.
     pub body: Body,
 }
 

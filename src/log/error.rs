@@ -3,18 +3,19 @@
 use std::io;
 
 /// An error of the disk, or damage on it. After a failed write or sync the log is closed for writing: the process must
-/// end.
+/// end. The comments name the exit codes with which a node then ends.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// Exit 74: a write, sync or read failed. `operation` is a verb: "write", "sync".
+    /// A write, sync or read failed (exit code 74). `operation` is a verb: "write", "sync".
     #[error("cannot {operation} {file}: {source}")]
     Io { operation: &'static str, file: String, source: io::Error },
-    /// Exit 75: acknowledged data is damaged. `index` is the log index of the entry, if it is known.
+    /// Acknowledged data is damaged (exit code 75). `index` is the log index of the entry, if it is known.
     #[error("{file} is damaged at offset {offset}{}: {what}", index.map(|i| format!(" (entry {i})")).unwrap_or_default())]
     Damaged { file: String, offset: u64, index: Option<u64>, what: String },
+    /// The file has a format version that this build does not read.
     #[error("{file}: format {found}, this build reads {reads}")]
     Format { file: String, found: u32, reads: u32 },
-    /// Exit 73
+    /// Another process has locked the data directory (exit code 73). `holder` is its process id.
     #[error("{directory} is in use by process {holder}")]
     InUse { directory: String, holder: String },
     /// This node never received the body of this entry, or has reclaimed it.
@@ -23,7 +24,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// A copy. Of an [`io::Error`] it keeps kind and text, but not the error number.
+    /// A copy of this error. [`io::Error`] cannot be cloned: its copy has the same kind and text, but no error number.
     pub fn again(&self) -> StorageError {
         match self {
             StorageError::Io { operation, file, source } => StorageError::Io {

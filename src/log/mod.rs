@@ -1,7 +1,18 @@
-//! The log: a segmented file log, which is also the data store of a node.
+//! The Raft log of a node on disk, which is also the node's data store.
 //!
-//! Entries, votes, bodies and snapshot items are opaque bytes here. This module knows neither commands nor openraft.
-//! Deliberately absent: replication, and clocks except the one that delays a mark.
+//! The log is a sequence of *records* in large files, the *segments*. Most records are Raft entries; others store
+//! votes, truncations and purges. Entries, votes, bodies and snapshot items are opaque bytes here: this module knows
+//! neither commands nor openraft. For example, a program writes 12 KiB, and Raft makes that write entry 41:
+//!
+//! 1. [`Log::append`] queues the entry. The writer thread appends a record to the newest segment, syncs the file, and
+//!    then calls the caller's callback. Only now may the node acknowledge the entry.
+//! 2. Reads of the file call [`Log::read_body`] with index 41.
+//! 3. A Raft snapshot covers the entry, and [`Log::purge`] removes the entry from the Raft log. The last purged entry
+//!    is the *purge point*. The body stays readable, because it is *live*: the file still refers to it.
+//! 4. The file is deleted, so the body is *dead*. [`Log::reclaim`] frees its space.
+//!
+//! A node can also store a body without its entry, for example when it installs a peer's snapshot. Such a body is an
+//! *import*. Deliberately absent: replication, and clocks, except for one short delay in the writer.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -11,7 +22,7 @@
 //! | 2 | `disk` | one directory of files: real, read-only or simulated |
 //! | 3 | `segment` | the bytes of a segment file, and verified reads of its records |
 //! | 4 | `memory` `space` | the index, recent entries, the queue of the writer, and the reserve on the disk |
-//! | 5 | `snapshots` `note` | the other files of a log |
+//! | 5 | `snapshots` `note` | the other files of a log: Raft snapshots, and small sidecar files |
 //! | 6 | `writer` `read` | appending and reading |
 //! | 7 | `recovery` `maintenance` | opening after a crash; freeing space and repairing damage |
 //!
@@ -26,7 +37,7 @@
 //!   written or synced again. Reads continue. The process must end; the next start recovers the log: [`recovery`].
 //! * A reserve keeps a node usable when its disk is full: [`space`]. The space of dead bodies is released:
 //!   [`maintenance::reclaim`]. Segments that are mostly dead are compacted: [`maintenance::compact`].
-//! * [`segment::format`] documents the layout of segments, [`snapshots::file`] that of metadata snapshots.
+//! * [`segment::format`] documents the layout of segments, [`snapshots::file`] that of Raft snapshots.
 //! * The disk is a trait with three implementations: [`disk::RealDisk`], [`simulated::SimulatedDisk`], and the
 //!   read-only [`disk::read_only::ReadOnlyDisk`].
 //!
@@ -94,15 +105,21 @@ pub struct Log {
 }
 
 /// The writer, and the locks of background work. Dropped with the last clone of the log.
+///
+/// Snapshots, reclaims and the reserve have a lock each, so that they do not wait for each other.
 struct Runner {
     shared: Arc<Shared>,
+    /// The thread that runs the writer, with [`Threading::Own`].
     thread: Option<JoinHandle<()>>,
+    /// The writer itself, with [`Threading::Pumped`].
     pumped: Mutex<Option<Writer>>,
-    /// Held while a snapshot is written or opened. Snapshots, reclaims and the reserve do not wait for each other.
+    /// Held while a snapshot is written or opened.
     snapshot_lock: Mutex<()>,
-    /// The newest snapshot. `None` if there is none, or if its file must be checked first.
+    /// `None` if there is no snapshot, or if its file must be checked first.
     newest_snapshot: Mutex<Option<SnapshotId>>,
+    /// Held during [`Log::reclaim`].
     reclaim_lock: Mutex<()>,
+    /// Held during [`Log::replenish`].
     replenish_lock: Mutex<()>,
 }
 
@@ -112,10 +129,14 @@ impl Drop for Runner {
         if let Some(writer) = self.pumped.get_mut() {
             while writer.pump() {}
         }
+
+        let Some(thread) = self.thread.take() else { return };
         // A callback may drop the last clone. Then this is the writer thread, which cannot wait for itself.
-        if let Some(thread) = self.thread.take().filter(|thread| thread.thread().id() != std::thread::current().id())
-            && thread.join().is_err()
-        {
+        if thread.thread().id() == std::thread::current().id() {
+            return;
+        }
+        let joined = thread.join();
+        if joined.is_err() {
             tracing::error!("the writer thread of the log panicked");
         }
     }
@@ -123,8 +144,8 @@ impl Drop for Runner {
 
 impl Log {
     /// Open the log in `dir`, or create it. The caller must hold the lock of the directory. A torn write at the end is
-    /// cut off, and a copy of it is kept; corruption is an error. Reads no bodies except those that are not proven
-    /// durable.
+    /// cut off, and a copy of it is kept; corruption is an error. Bodies are read only at the end of the log, where no
+    /// later record proves that they were synced.
     pub fn open(dir: &Path) -> Result<Log, StorageError> {
         Log::open_with_peers(dir, &|_| Vec::new())
     }
@@ -153,12 +174,15 @@ impl Log {
     /// Open a log only to read it. Also returns whether it ends in a torn write, which is left out.
     pub fn inspect(disk: ReadOnlyDisk, options: Options) -> Result<(Log, bool), StorageError> {
         let disk = Arc::new(disk);
-        let newest_cut =
+        // Recovery keeps a copy of each torn write that it cuts off, so a new copy reveals a torn write.
+        let newest_torn_copy =
             || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
-        let before = newest_cut();
-        // The repairs stay in memory, so their messages would be untrue.
+        let copy_before = newest_torn_copy();
+
+        // On this disk, the repairs of recovery stay in memory. So its messages about them would be untrue.
         let log = tracing::subscriber::with_default(NoSubscriber::new(), || Log::open_on(disk.clone(), options))?;
-        Ok((log, newest_cut() != before))
+        let ends_in_torn_write = newest_torn_copy() != copy_before;
+        Ok((log, ends_in_torn_write))
     }
 
     /// Open what is left of a log that is too damaged to be opened, only to read it. Also returns the damage.
@@ -168,13 +192,14 @@ impl Log {
         Ok((Log::start(Arc::new(disk), options, memory, tail)?, damage))
     }
 
+    /// Start the writer of a recovered log.
     fn start(disk: Arc<dyn Disk>, options: Options, memory: Memory, tail: Tail) -> Result<Log, StorageError> {
         let threading = options.threading;
         let shared = Arc::new(Shared::new(disk, options, memory));
         let writer = Writer::new(shared.clone(), tail);
         let (thread, pumped) = match threading {
             Threading::Pumped => (None, Some(writer)),
-            Threading::Own => (Some(spawn(writer, &shared)?), None),
+            Threading::Own => (Some(spawn_writer(writer, &shared)?), None),
         };
         let runner = Runner {
             shared: shared.clone(),
@@ -202,16 +227,20 @@ impl Log {
             if let Some(first) = entries.first().filter(|first| first.id.index < memory.index.next()) {
                 memory.truncate(first.id.index);
             }
-            entries.into_iter().for_each(|entry| memory.append(entry));
+            for entry in entries {
+                memory.append(entry);
+            }
             Ok(())
         });
     }
 
+    /// An error unless the entries are consecutive, begin within the log or right after it, and fit in a segment.
     fn check_entries(&self, memory: &Memory, entries: &[Entry]) -> Result<(), StorageError> {
         let Some(first) = entries.first() else { return Ok(()) };
-        let (from, next) = (memory.index.first(), memory.index.next());
+        let next = memory.index.next();
+        let continues_log = (memory.index.first()..=next).contains(&first.id.index);
         for (entry, index) in entries.iter().zip(first.id.index..) {
-            if entry.id.index != index || index < from || first.id.index > next {
+            if !continues_log || entry.id.index != index {
                 return Err(self.shared.invalid_call(format!("entry {}, but {next} is next", entry.id.index)));
             }
             match &entry.body {
@@ -227,9 +256,8 @@ impl Log {
     pub fn save_vote(&self, vote: Bytes, done: Done) {
         self.shared.submit(done, |memory| {
             if vote.len() > VOTE_BYTES_MAX {
-                return Err(self
-                    .shared
-                    .invalid_call(format!("a vote of {} bytes, at most {VOTE_BYTES_MAX} are allowed", vote.len())));
+                let why = format!("a vote of {} bytes, at most {VOTE_BYTES_MAX} are allowed", vote.len());
+                return Err(self.shared.invalid_call(why));
             }
             memory.vote = Some(vote.clone());
             memory.push(Job::Vote(vote));
@@ -246,7 +274,8 @@ impl Log {
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);
-        // Otherwise the writer finds it by itself. A second wake-up for each entry would take time from other work.
+        // A writer that is not idle finds the new value by itself. Waking it a second time for each entry would take
+        // time from other work.
         if memory.is_writer_idle {
             self.shared.wake();
         }
@@ -279,13 +308,16 @@ impl Log {
             if memory.index.purged.is_some_and(|purged| purged.index >= upto.index) {
                 return Ok(());
             }
-            if upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto) {
-                let keep_below =
-                    memory.committed().map_or(0, |committed| committed.index + 1).max(memory.index.first());
+
+            let lacks_upto = upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto);
+            if lacks_upto {
+                let first_uncommitted = memory.committed().map_or(0, |committed| committed.index + 1);
+                let keep_below = first_uncommitted.max(memory.index.first());
                 if keep_below < memory.index.next() {
                     memory.truncate(keep_below);
                 }
             }
+
             memory.index.purge(upto);
             memory.durable_next = memory.durable_next.max(upto.index + 1);
             memory.push(Job::Purge { upto });
@@ -301,6 +333,7 @@ impl Log {
         memory.durable_next = index;
     }
 
+    /// Where the log begins and ends, and how far it is durable.
     pub fn state(&self) -> LogState {
         self.shared.memory.lock().state()
     }
@@ -321,7 +354,7 @@ impl Log {
         self.shared.read_body(index, offset, length)
     }
 
-    /// The same without waiting for the disk. `None`: these bytes are not in memory.
+    /// Like [`Log::read_body`], but never waits for the disk. `None`: these bytes are not in memory.
     pub fn cached_body(&self, index: u64, offset: u32, length: u32) -> Option<Bytes> {
         self.shared.cached_body(index, offset, length)
     }
@@ -343,8 +376,8 @@ impl Log {
         self.shared.body_length(index)
     }
 
-    /// Store a body from a peer: one that this node lacks, of an entry that is purged or soon will be, or an intact
-    /// copy of a damaged one. It is readable at once.
+    /// Store a body from a peer. It is readable at once. There are two uses: this node lacks the body of an entry that
+    /// is purged or soon will be, or its own copy of the body is damaged.
     pub fn import_body(&self, index: u64, body: Bytes, done: Done) {
         self.shared.submit(done, |memory| {
             self.shared.check_size("a body", 0, body.len())?;
@@ -363,6 +396,8 @@ impl Log {
             change(memory);
             Ok(())
         });
+
+        // A pumped log has no thread that would write the queue.
         while self.pump() {}
         match receive.recv() {
             Ok(Ok(())) => Ok(()),
@@ -381,7 +416,7 @@ impl Log {
         self.shared.free_space()
     }
 
-    /// The same, if so many bytes were returned to the file system.
+    /// What [`Log::free_space`] would return after `freed_bytes` were returned to the file system.
     #[doc(hidden)]
     pub fn free_space_after(&self, freed_bytes: u64) -> FreeSpace {
         self.shared.free_space_after(freed_bytes)
@@ -393,10 +428,12 @@ impl Log {
         self.free_space()
     }
 
-    /// Bytes that the next snapshot may use, and its expected size: one and a half times that of the last one.
+    /// Returns the bytes that the next snapshot may use, and its expected size: one and a half times that of the last
+    /// snapshot.
     pub fn space_for_snapshot(&self) -> (u64, u64) {
-        let last = self.shared.snapshot_bytes.load(Ordering::Relaxed);
-        (self.shared.space_for_snapshot(), last + last / 2)
+        let last_bytes = self.shared.snapshot_bytes.load(Ordering::Relaxed);
+        let expected_bytes = last_bytes + last_bytes / 2;
+        (self.shared.space_for_snapshot(), expected_bytes)
     }
 
     /// Whether [`replenish`](Self::replenish) has work to do. Cheap.
@@ -421,7 +458,7 @@ impl Log {
         &self.shared.syncs
     }
 
-    /// Call this once with the first fatal error of the writer thread, or at once if the log has already failed.
+    /// Register a callback for the first fatal error of the writer. If the log has already failed, it is called at once.
     pub fn on_failure(&self, call: Box<dyn FnOnce(Arc<StorageError>) + Send>) {
         let mut memory = self.shared.memory.lock();
         match memory.failed.clone() {
@@ -434,7 +471,7 @@ impl Log {
     }
 }
 
-fn spawn(writer: Writer, shared: &Shared) -> Result<JoinHandle<()>, StorageError> {
+fn spawn_writer(writer: Writer, shared: &Shared) -> Result<JoinHandle<()>, StorageError> {
     let io = |source| StorageError::Io { operation: "start the writer of", file: shared.disk.path_of(""), source };
     std::thread::Builder::new().name("log writer".into()).spawn(move || writer.run()).map_err(io)
 }

@@ -7,10 +7,10 @@ use keelfs_base::limits::SEGMENT_BYTES;
 pub struct Options {
     /// Size of new segments. Existing ones keep their size.
     pub segment_bytes: u64,
-    /// Bytes of recent entries that are kept in memory; their number is limited too. Queued entries are kept in
-    /// addition.
+    /// The most bytes of recent entries that are kept in memory. The cache also limits the number of entries. Entries
+    /// that are not durable yet stay in memory even beyond these limits.
     pub cache_bytes: usize,
-    /// Must differ each time a directory is opened, because record checksums depend on it.
+    /// The source of the salts in the checksums of new segments. It must differ each time a directory is opened.
     pub seed: u64,
     pub threading: Threading,
 }
@@ -18,9 +18,9 @@ pub struct Options {
 /// Who runs the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threading {
-    /// A thread of the log.
+    /// The log starts a thread for the writer.
     Own,
-    /// The owner, with [`Log::pump`](super::Log::pump): for deterministic simulations.
+    /// The owner of the log runs the writer by calling [`Log::pump`](super::Log::pump). For deterministic simulations.
     Pumped,
 }
 

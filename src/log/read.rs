@@ -1,5 +1,11 @@
-//! Reads entries and bodies: recent ones from the cache, others from their segments, with all checksums verified. The
-//! lock is not held while the disk is read.
+//! Reads entries and bodies: recent ones from the cache, others from their segments, with all checksums verified.
+//!
+//! A read has two steps. It looks up where the data is, under the lock of [`Memory`]. Then it reads the disk without
+//! that lock, so that appends do not wait. The data may therefore vanish between the steps. For example, a reader finds
+//! the position of body 41, a reclaim punches a hole there, and the reader gets zeros with wrong checksums. So after a
+//! failed read, the code checks whether the data was purged or reclaimed, before it reports damage.
+//!
+//! A damaged body may have an intact copy, which was imported from a peer. Reads then return that copy.
 
 use std::sync::Arc;
 
@@ -9,61 +15,73 @@ use super::entry::{Body, Entry, EntryId};
 use super::error::StorageError;
 use super::memory::index::BodyPosition;
 use super::memory::queue::{Memory, Shared};
-use super::segment::format::{LARGE_BODY_BYTES, Position, RecordKind, corrupt_block};
+use super::segment::format::{Position, RecordKind, is_body_intact};
 use super::segment::{Segment, segment_name};
 
-/// The source of an entry.
+/// Where an entry is read from.
 enum EntrySource {
-    Memory(Bytes, Bytes),
+    Memory { command: Bytes, body: Bytes },
     Disk(Arc<Segment>, Position),
 }
 
-/// The source of a body.
+/// Where a body is read from.
 enum BodySource {
     Memory(Bytes),
     Disk(Arc<Segment>, BodyPosition),
+    /// The body is not stored.
     None,
 }
 
 impl Shared {
-    pub fn entries(&self, from: u64, to: u64, bytes_max: usize, bodies: bool) -> Result<Vec<Entry>, StorageError> {
+    /// See [`Log::entries`](super::Log::entries).
+    pub fn entries(&self, from: u64, to: u64, bytes_max: usize, with_bodies: bool) -> Result<Vec<Entry>, StorageError> {
         loop {
-            let plan = self.plan(from, to, bytes_max, bodies)?;
-            let planned_from = plan.first().map_or(from, |(id, _)| id.index);
-            let read: Result<_, _> = plan.into_iter().map(|(id, source)| self.read_entry(id, source, bodies)).collect();
-            // The entry was purged and reclaimed during the read. The rest of the range is still available.
-            let was_purged = read.is_err() && self.memory.lock().index.first() > planned_from;
+            let located = self.locate_entries(from, to, bytes_max, with_bodies)?;
+            let first_located = located.first().map_or(from, |(id, _)| id.index);
+            let entries: Result<_, _> =
+                located.into_iter().map(|(id, source)| self.read_entry(id, source, with_bodies)).collect();
+
+            // If entries were purged and reclaimed during the read, try again: the rest of the range is still there.
+            let was_purged = entries.is_err() && self.memory.lock().index.first() > first_located;
             if !was_purged {
-                return read;
+                return entries;
             }
         }
     }
 
-    fn plan(
+    /// Select the entries of `from..to` that fit in `bytes_max`, but at least one, and find where each is stored.
+    fn locate_entries(
         &self,
         from: u64,
         to: u64,
         bytes_max: usize,
-        bodies: bool,
+        with_bodies: bool,
     ) -> Result<Vec<(EntryId, EntrySource)>, StorageError> {
         let memory = self.memory.lock();
-        let mut plan = Vec::new();
+        let mut located = Vec::new();
         let mut bytes = 0usize;
         for index in from.max(memory.index.first())..to.min(memory.index.next()) {
-            let (Some(slot), Some(id)) = (memory.index.slot(index), memory.index.id(index)) else { break };
-            bytes += slot.position.command_bytes as usize + if bodies { slot.position.body_bytes as usize } else { 0 };
-            if bytes > bytes_max && !plan.is_empty() {
+            let Some(slot) = memory.index.slot(index) else { break };
+            let Some(id) = memory.index.id(index) else { break };
+
+            bytes += slot.position.command_bytes as usize;
+            if with_bodies {
+                bytes += slot.position.body_bytes as usize;
+            }
+            if bytes > bytes_max && !located.is_empty() {
                 break;
             }
+
             let source = match memory.cache.get(index) {
-                Some(cached) => EntrySource::Memory(cached.command.clone(), cached.body.clone()),
+                Some(cached) => EntrySource::Memory { command: cached.command.clone(), body: cached.body.clone() },
                 None => EntrySource::Disk(self.segment(&memory, &slot.position, index)?, slot.position),
             };
-            plan.push((id, source));
+            located.push((id, source));
         }
-        Ok(plan)
+        Ok(located)
     }
 
+    /// The segment that holds the record at `position`. `index` is only for the error.
     pub fn segment(&self, memory: &Memory, position: &Position, index: u64) -> Result<Arc<Segment>, StorageError> {
         memory.segments.get(&position.segment).cloned().ok_or_else(|| StorageError::Damaged {
             file: self.disk.path_of(&segment_name(position.segment)),
@@ -75,7 +93,7 @@ impl Shared {
 
     fn read_entry(&self, id: EntryId, source: EntrySource, with_body: bool) -> Result<Entry, StorageError> {
         match source {
-            EntrySource::Memory(command, body) => {
+            EntrySource::Memory { command, body } => {
                 let body = if with_body { Body::Bytes(body) } else { Body::Absent(body.len() as u32) };
                 Ok(Entry { id, command, body })
             }
@@ -90,7 +108,8 @@ impl Shared {
         }
     }
 
-    /// Read an entry with a damaged body. An imported body takes its place if it has the checksums of the damaged one.
+    /// Read the command and the body of an entry whose record has failed with the error `damaged`. If only the body is
+    /// damaged, and an imported body matches the record's checksums, the import is used. Otherwise this is an error.
     pub fn read_repaired(
         &self,
         segment: &Segment,
@@ -98,24 +117,27 @@ impl Shared {
         id: EntryId,
         damaged: StorageError,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let (command, _) = segment.read_record(position, RecordKind::Entry, id, false)?;
+        let with_body = false;
+        let (command, _) = segment.read_record(position, RecordKind::Entry, id, with_body)?;
         let head = segment.read_head(position, RecordKind::Entry, id.index)?;
-        match self.imported(id.index)? {
-            Some(body) if body.len() == position.body_bytes as usize && corrupt_block(&head, 0, &body).is_none() => {
+        match self.read_import(id.index)? {
+            Some(body) if body.len() == position.body_bytes as usize && is_body_intact(&head, &body) => {
                 Ok((command, body))
             }
             _ => Err(damaged),
         }
     }
 
-    fn imported(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
+    /// The whole imported body of this entry; `None` if there is no import.
+    fn read_import(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let memory = self.memory.lock();
-        let found = match memory.index.body(index) {
-            Some(body) if body.kind == RecordKind::Import => self.find_body(&memory, index, body)?,
+        let source = match memory.index.body(index) {
+            Some(body) if body.kind == RecordKind::Import => self.source_of(&memory, index, body)?,
             _ => BodySource::None,
         };
         drop(memory);
-        match found {
+
+        match source {
             BodySource::Memory(bytes) => Ok(Some(bytes)),
             BodySource::Disk(segment, body) => {
                 segment.read_body(&body.position, body.kind, index, 0, body.position.body_bytes).map(Some)
@@ -134,20 +156,20 @@ impl Shared {
         in_log.or_else(|| memory.index.body(index).map(|body| body.position.body_bytes))
     }
 
+    /// See [`Log::read_body`](super::Log::read_body).
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
-        let found = self.locate_body(index)?;
-        let to = offset.saturating_add(length);
-        let stored = match &found {
+        let source = self.locate_body(index)?;
+        let stored = match &source {
             BodySource::Memory(bytes) => bytes.len() as u32,
             BodySource::Disk(_, body) => body.position.body_bytes,
             BodySource::None => return Err(StorageError::NoBody { index }),
         };
-        if to > stored || to - offset != length {
-            return Err(
-                self.invalid_call(format!("bytes {offset}+{length} of the body of entry {index}, which has {stored}"))
-            );
-        }
-        match found {
+        let Some(to) = offset.checked_add(length).filter(|to| *to <= stored) else {
+            let why = format!("bytes {offset}+{length} of the body of entry {index}, which has {stored}");
+            return Err(self.invalid_call(why));
+        };
+
+        match source {
             BodySource::Disk(segment, body) => match segment.read_body(&body.position, body.kind, index, offset, to) {
                 Err(damaged @ StorageError::Damaged { .. }) => {
                     self.read_damaged_body(index, &segment, body, damaged, offset, to)
@@ -165,6 +187,7 @@ impl Shared {
         (range.end <= bytes.len()).then(|| bytes.slice(range))
     }
 
+    /// Find the body of this entry. The entry in the Raft log comes first, then a purged or imported body.
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {
@@ -173,24 +196,29 @@ impl Shared {
             }
             _ => memory.index.body(index),
         };
-        body.map_or(Ok(BodySource::None), |body| self.find_body(&memory, index, body))
+        match body {
+            Some(body) => self.source_of(&memory, index, body),
+            None => Ok(BodySource::None),
+        }
     }
 
-    fn find_body(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
+    /// Where to read this body: from memory if it is cached or still queued, and otherwise from its segment.
+    fn source_of(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
         if body.kind == RecordKind::Entry
             && let Some(cached) = memory.cache.get(index)
         {
             return Ok(BodySource::Memory(cached.body.clone()));
         }
         if body.kind == RecordKind::Import
-            && let Some((_, bytes)) = memory.imports.get(&index)
+            && let Some(queued) = memory.imports.get(&index)
         {
-            return Ok(BodySource::Memory(bytes.clone()));
+            return Ok(BodySource::Memory(queued.body.clone()));
         }
         Ok(BodySource::Disk(self.segment(memory, &body.position, index)?, body))
     }
 
-    /// The result for a body that does not verify: an imported copy, `NoBody` if it was reclaimed, or else the damage.
+    /// Handle a body whose read has failed with the error `damaged`. Returns bytes `from..to` of an imported copy if
+    /// there is one, `NoBody` if the body was reclaimed, and otherwise `damaged`.
     fn read_damaged_body(
         &self,
         index: u64,
@@ -200,18 +228,26 @@ impl Shared {
         from: u32,
         to: u32,
     ) -> Result<Bytes, StorageError> {
-        // If the head of the damaged record is damaged too, the checksums of the import have to suffice.
         if body.kind == RecordKind::Entry
-            && let Some(bytes) = self.imported(index)?
-            && bytes.len() == body.position.body_bytes as usize
-            && segment
-                .read_head(&body.position, RecordKind::Entry, index)
-                .map_or(true, |h| corrupt_block(&h, 0, &bytes).is_none())
+            && let Some(import) = self.read_import(index)?
+            && can_replace(segment, &body.position, index, &import)
         {
-            return Ok(bytes.slice(from as usize..to as usize));
+            return Ok(import.slice(from as usize..to as usize));
         }
-        let is_reclaimed =
-            !self.has_body(index) || (body.position.body_bytes >= LARGE_BODY_BYTES && segment.is_hole(&body.position));
+
+        let is_reclaimed = !self.has_body(index) || segment.is_hole(&body.position);
         Err(if is_reclaimed { StorageError::NoBody { index } } else { damaged })
+    }
+}
+
+/// Whether an imported body can replace the damaged body of the entry at `position`.
+fn can_replace(segment: &Segment, position: &Position, index: u64, import: &[u8]) -> bool {
+    if import.len() != position.body_bytes as usize {
+        return false;
+    }
+    match segment.read_head(position, RecordKind::Entry, index) {
+        Ok(head) => is_body_intact(&head, import),
+        // The entry's checksums are lost too, so the import's own checksums have to suffice.
+        Err(_) => true,
     }
 }

@@ -1,17 +1,20 @@
 //! Disk space: how much is free, and the reserve that keeps a node usable when the disk is full.
 //!
-//! The reserve consists of spare segments. Their blocks are allocated, so no other program can take them. A new segment
-//! uses a spare, and [`Log::replenish`](super::Log::replenish) creates new ones while the disk has space. If the disk
-//! is full, a snapshot or the copy of a torn tail deletes a spare and tries again. It never deletes the last one, which
-//! is kept for votes and for entries that free space.
+//! A user who deletes files on a full disk needs space first: the deletion is a log entry, and an election needs votes.
+//! So the log holds a *reserve* of *spares*: files of the size of a segment, whose blocks are allocated, so that no
+//! other program can take them. Each new segment is made from a spare, and [`Log::replenish`](super::Log::replenish)
+//! creates new spares while the disk has space.
 //!
-//! When a spare becomes a segment, its blocks suffice, but its new name may need one: XFS and ext4 extend a directory
-//! by a block. XFS also needs some blocks to punch a hole. For these cases there is the slack, a small file that is
-//! deleted when a rename or a hole finds the disk full.
+//! If a snapshot or the copy of a torn write finds the disk full, it deletes a spare and tries again. It never deletes
+//! the last spare, which is kept for votes and for entries that free space.
+//!
+//! When a spare becomes a segment, its blocks suffice, but its new name may need another block: XFS and ext4 extend a
+//! directory by a block. XFS also needs some blocks to punch a hole. For these cases there is the *slack*, a small file
+//! that is deleted when a rename or a hole finds the disk full.
 //!
 //! `raft` decides who may use how much of the reserve: see [`FreeSpace`].
 //!
-//! Cost: two segments per node (128 MiB), plus one and a half times the size of the metadata snapshot if that is large.
+//! Cost: two segments per node (128 MiB), plus one and a half times the size of the Raft snapshot if that is large.
 //! On file systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
 
 use std::io;
@@ -24,10 +27,10 @@ use parking_lot::MutexGuard;
 
 /// Minimum number of spare segments: one to free space with, one for votes.
 const RESERVE_SEGMENTS: u64 = 2;
-/// A spare is created only if this fraction of a segment stays free for the file system itself.
-const SLACK_PARTS: u64 = 16;
-/// The size of the slack as a fraction of a segment: 1 MiB of 64.
-const SLACK_FILE_PARTS: u64 = 64;
+/// A spare is created only if a 16th of a segment then stays free, as headroom for the file system itself.
+const HEADROOM_DIVISOR: u64 = 16;
+/// The slack has a 64th of the size of a segment: 1 MiB.
+const SLACK_DIVISOR: u64 = 64;
 /// File name of the slack.
 const SLACK: &str = "slack";
 /// Suffix of the file names of spares.
@@ -56,19 +59,39 @@ pub enum ReserveStep {
 struct UnusedSpace {
     /// Free bytes of the disk.
     disk_bytes: u64,
-    /// Segments that exist but are not in use.
+    /// The number of spares, including those that are becoming segments.
     segments: u64,
     /// Free bytes of the active segment.
     active_bytes: u64,
+}
+
+/// The state of the spares at one moment. The free bytes of the disk depend on it.
+#[derive(PartialEq)]
+struct SpareCount {
+    /// The number of spares, including those that are becoming segments.
+    segments: u64,
+    /// See [`Memory::free_before_spare`].
+    free_before_spare: Option<u64>,
+}
+
+impl SpareCount {
+    fn of(memory: &Memory) -> SpareCount {
+        let segments = memory.spares.len() as u64 + memory.segments_in_progress;
+        SpareCount { segments, free_before_spare: memory.free_before_spare }
+    }
 }
 
 /// Do the work. If the disk is full, call `release` to free some of the reserve and try again, until `release` returns
 /// false.
 pub fn retry_when_full<T>(release: &dyn Fn() -> bool, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
-        match work() {
-            Err(error) if is_full(&error) && release() => continue,
-            done => return done,
+        let result = work();
+        if !result.as_ref().is_err_and(is_full) {
+            return result;
+        }
+        let has_freed_space = release();
+        if !has_freed_space {
+            return result;
         }
     }
 }
@@ -102,59 +125,69 @@ pub fn spare_name(sequence: u32) -> String {
     format!("{sequence:016}{SPARE}")
 }
 
-/// Delete one spare during recovery. False if only the last one is left.
+/// Delete one spare during recovery, when the log has no list of its spares yet. Never deletes the last spare. Returns
+/// whether a spare was deleted.
 pub fn delete_spare_of(disk: &dyn Disk) -> bool {
     let names = disk.list().unwrap_or_default();
     let spares: Vec<_> = names.iter().filter(|name| is_spare(name)).collect();
-    spares.len() > 1 && disk.remove(spares[0]).is_ok()
+    if spares.len() <= 1 {
+        return false;
+    }
+    disk.remove(spares[0]).is_ok()
 }
 
 impl Shared {
-    /// The intended number of spares.
+    /// The intended number of spares: the minimum, and more if the next snapshot is expected to be large.
     pub fn spares_wanted(&self) -> usize {
-        let snapshot = self.snapshot_bytes.load(Ordering::Relaxed);
-        (RESERVE_SEGMENTS + (snapshot + snapshot / 2) / self.options.segment_bytes) as usize
+        let last_snapshot_bytes = self.snapshot_bytes.load(Ordering::Relaxed);
+        let next_snapshot_bytes = last_snapshot_bytes + last_snapshot_bytes / 2;
+        (RESERVE_SEGMENTS + next_snapshot_bytes / self.options.segment_bytes) as usize
     }
 
     pub fn free_space(&self) -> FreeSpace {
         self.free_space_after(0)
     }
 
+    /// The space for entries after `freed_bytes` were returned to the file system.
     pub fn free_space_after(&self, freed_bytes: u64) -> FreeSpace {
-        let segment = self.options.segment_bytes;
-        let unused = self.unused();
+        let segment_bytes = self.options.segment_bytes;
+        let unused = self.unused_space();
         let disk_bytes = unused.disk_bytes.saturating_add(freed_bytes);
+
         // Only whole segments count, because smaller ones cannot be allocated.
-        let segments = disk_bytes.saturating_sub(segment / SLACK_PARTS) / segment + unused.segments;
-        let active = unused.active_bytes;
-        FreeSpace {
-            free: (segments * segment + active).saturating_sub(self.spares_wanted() as u64 * segment),
-            // Without another segment, the rest of the active one is for votes.
-            with_reserve: segments.checked_sub(1).map_or(0, |more| more * segment + active),
-            all: segments * segment + active,
-        }
+        let new_segments = disk_bytes.saturating_sub(segment_bytes / HEADROOM_DIVISOR) / segment_bytes;
+        let segments = new_segments + unused.segments;
+        let all = segments * segment_bytes + unused.active_bytes;
+
+        let reserve_bytes = self.spares_wanted() as u64 * segment_bytes;
+        // If no further segment is left, the rest of the active segment is kept for votes.
+        let with_reserve = if segments == 0 { 0 } else { all - segment_bytes };
+        FreeSpace { free: all.saturating_sub(reserve_bytes), with_reserve, all }
     }
 
-    /// Counts the space of a spare once, also while it is being allocated.
-    fn unused(&self) -> UnusedSpace {
-        let count =
-            |memory: &Memory| (memory.spares.len() as u64 + memory.segments_in_progress, memory.free_before_spare);
-        let mut before = count(&self.memory.lock());
+    /// Measure the unused space. The space of a spare counts exactly once, also while another thread allocates it.
+    fn unused_space(&self) -> UnusedSpace {
+        let mut before = SpareCount::of(&self.memory.lock());
         loop {
-            let disk_bytes = self.disk.free_bytes().unwrap_or_else(|error| {
+            let mut disk_bytes = self.disk.free_bytes().unwrap_or_else(|error| {
                 tracing::error!("cannot determine the free disk space of {}: {error}", self.disk.path_of(""));
                 0
             });
+
+            // The disk was asked without the lock. If the spares have changed meanwhile, ask again.
             let memory = self.memory.lock();
-            match count(&memory) {
-                (segments, free_before) if (segments, free_before) == before => {
-                    // The new spare has taken an unknown part of a segment so far.
-                    let with_spare = |free: u64| free.min(disk_bytes + self.options.segment_bytes);
-                    let disk_bytes = free_before.map_or(disk_bytes, with_spare);
-                    return UnusedSpace { disk_bytes, segments, active_bytes: memory.active_free_bytes };
-                }
-                changed => before = changed,
+            let after = SpareCount::of(&memory);
+            if after != before {
+                before = after;
+                continue;
             }
+
+            // A spare that is being allocated is not counted yet, but has taken up to one segment from the disk. Add
+            // that space again.
+            if let Some(free_before_spare) = after.free_before_spare {
+                disk_bytes = free_before_spare.min(disk_bytes + self.options.segment_bytes);
+            }
+            return UnusedSpace { disk_bytes, segments: after.segments, active_bytes: memory.active_free_bytes };
         }
     }
 
@@ -164,7 +197,7 @@ impl Shared {
         self.disk.free_bytes().unwrap_or(0) + spares.saturating_sub(1) * self.options.segment_bytes
     }
 
-    /// Delete one spare to free its space. False if only the last one is left.
+    /// Delete one spare to free its space, but never the last one. Returns whether a spare was deleted.
     pub fn delete_spare(&self) -> bool {
         let spare = {
             let mut memory = self.memory.lock();
@@ -201,41 +234,53 @@ impl Shared {
     /// The next step towards a complete reserve, if the disk has space for it. Cheap, because it is called many times a
     /// second.
     pub fn next_reserve_step(&self) -> Option<ReserveStep> {
-        let (free, segment) = (|| self.disk.free_bytes().unwrap_or(0), self.options.segment_bytes);
-        let slack = segment / SLACK_FILE_PARTS;
-        let has_slack = self.disk.cached_length(SLACK).is_ok_and(|length| length >= slack);
-        let (have, wanted) = (self.memory.lock().spares.len(), self.spares_wanted());
-        match () {
-            () if !has_slack && free() >= 2 * slack => Some(ReserveStep::CreateSlack),
-            () if have > wanted + 1 => Some(ReserveStep::DeleteSpare),
-            () if have < wanted && free() >= segment + segment / SLACK_PARTS => Some(ReserveStep::CreateSpare),
-            () => None,
+        let free_bytes = || self.disk.free_bytes().unwrap_or(0);
+        let segment_bytes = self.options.segment_bytes;
+        let slack_bytes = segment_bytes / SLACK_DIVISOR;
+        let has_slack = self.disk.cached_length(SLACK).is_ok_and(|length| length >= slack_bytes);
+        let spares = self.memory.lock().spares.len();
+        let wanted = self.spares_wanted();
+
+        if !has_slack && free_bytes() >= 2 * slack_bytes {
+            Some(ReserveStep::CreateSlack)
+        } else if spares > wanted + 1 {
+            Some(ReserveStep::DeleteSpare)
+        } else if spares < wanted && free_bytes() >= segment_bytes + segment_bytes / HEADROOM_DIVISOR {
+            Some(ReserveStep::CreateSpare)
+        } else {
+            None
         }
     }
 
     fn create_slack(&self) -> Result<(), StorageError> {
-        let bytes = self.options.segment_bytes / SLACK_FILE_PARTS;
+        let bytes = self.options.segment_bytes / SLACK_DIVISOR;
         let created = self.disk.create(SLACK).and_then(|file| file.preallocate(bytes));
         created.map_err(|e| self.disk.io_error("allocate", SLACK, e))
     }
 
-    /// Take a spare for the next segment, and wait for one that is being created. If there is none, the guard prevents
-    /// the creation of spares, so that the last free bytes are left for a segment that is created without one.
+    /// Take a spare for the next segment, and return its name. If there is none, first wait for a spare that another
+    /// thread may be creating.
+    ///
+    /// In that case a guard is returned too, which prevents the creation of further spares. So a caller that has to
+    /// create its segment without a spare does not lose the last free bytes to a spare.
     pub fn take_spare(&self) -> (Option<String>, Option<MutexGuard<'_, ()>>) {
-        let take = || {
-            let mut memory = self.memory.lock();
-            let spare = memory.spares.pop();
-            memory.segments_in_progress += u64::from(spare.is_some());
-            spare
-        };
-        if let Some(spare) = take() {
+        if let Some(spare) = self.pop_spare() {
             return (Some(spare), None);
         }
         let creating = self.creating.lock();
-        (take(), Some(creating))
+        (self.pop_spare(), Some(creating))
     }
 
-    /// Numbered downwards, because recycled segments use the low numbers. A listing would take long in a large log.
+    /// Remove a spare from the list, and count it as a segment in progress.
+    fn pop_spare(&self) -> Option<String> {
+        let mut memory = self.memory.lock();
+        let spare = memory.spares.pop()?;
+        memory.segments_in_progress += 1;
+        Some(spare)
+    }
+
+    /// A name for a new spare. Numbers are tried from the highest downwards, because recycled segments use the low
+    /// numbers. Listing the directory instead would take long in a large log.
     fn unused_spare_name(&self) -> Result<String, StorageError> {
         let mut sequence = u32::MAX;
         loop {
@@ -253,27 +298,36 @@ impl Shared {
         let _one_at_a_time = self.creating.lock();
         let free = self.disk.free_bytes().ok();
         self.memory.lock().free_before_spare = free;
+
         let made = make();
+
         let mut memory = self.memory.lock();
         memory.free_before_spare = None;
-        memory.spares.extend(made?);
+        if let Some(name) = made? {
+            memory.spares.push(name);
+        }
         Ok(())
     }
 
+    /// Create the file of a new spare, and return its name.
     fn create_spare(&self) -> Result<String, StorageError> {
         let name = self.unused_spare_name()?;
         let temporary = format!("{name}.tmp");
         let file = self.disk.create(&temporary).map_err(|e| self.disk.io_error("create", &temporary, e))?;
-        let created = file
-            .preallocate(self.options.segment_bytes)
-            .map_err(|e| self.disk.io_error("allocate", &temporary, e))
-            .and_then(|()| file.sync_data().map_err(|e| self.disk.io_error("sync", &temporary, e)))
-            .and_then(|()| self.disk.rename(&temporary, &name).map_err(|e| self.disk.io_error("rename", &temporary, e)))
-            .and_then(|()| self.disk.sync_dir().map_err(|e| self.disk.io_error("sync the directory of", &name, e)));
-        if created.is_err() {
+        if let Err(error) = self.complete_spare(&*file, &temporary, &name) {
             // A partial spare must not occupy space. If this fails, the next start removes it.
             let _ = self.disk.remove(&temporary).or_else(|_| self.disk.remove(&name));
+            return Err(error);
         }
-        created.map(|()| name)
+        Ok(name)
+    }
+
+    /// Allocate the blocks of a new spare durably, and only then give the file its final name.
+    fn complete_spare(&self, file: &dyn DiskFile, temporary: &str, name: &str) -> Result<(), StorageError> {
+        let disk = &self.disk;
+        file.preallocate(self.options.segment_bytes).map_err(|e| disk.io_error("allocate", temporary, e))?;
+        file.sync_data().map_err(|e| disk.io_error("sync", temporary, e))?;
+        disk.rename(temporary, name).map_err(|e| disk.io_error("rename", temporary, e))?;
+        disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", name, e))
     }
 }

@@ -1,4 +1,10 @@
-//! Files that have a descriptor only while they are in use. A terabyte has 16,000 segments.
+//! Limits the number of open file descriptors of the log.
+//!
+//! A terabyte has 16,000 segments, which may be more files than a process can open. So the log *releases* each sealed
+//! segment: it closes the file and remembers the path. A later read opens the file again, and puts the descriptor into
+//! a [`Pool`] for further reads. When the pool is full, it drops its oldest descriptor.
+//!
+//! A released file must keep its name. Before the log renames or removes one, it calls [`Descriptor::keep_open`].
 
 use keelfs_base::limits::within_open_files;
 use parking_lot::Mutex;
@@ -8,26 +14,31 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-/// So many released files stay open, and they take at most one part in so many of the process's limit.
+/// The most released files that stay open.
 pub const POOL_FILES_MAX: usize = 256;
-const POOL_PARTS: usize = 16;
+/// The pool also takes at most a 16th of the process's limit on open files.
+const POOL_LIMIT_DIVISOR: usize = 16;
 
-/// The released files that were opened last.
+/// Keeps those released files open that were opened last. Clones share the pool.
 #[derive(Clone, Default)]
-pub struct Pool(Arc<Mutex<VecDeque<Arc<File>>>>);
+pub struct Pool {
+    /// Newest first.
+    files: Arc<Mutex<VecDeque<Arc<File>>>>,
+}
 
 impl Pool {
     fn add(&self, file: Arc<File>) {
-        let mut files = self.0.lock();
+        let mut files = self.files.lock();
         files.push_front(file);
-        files.truncate(within_open_files(POOL_FILES_MAX, POOL_PARTS));
+        files.truncate(within_open_files(POOL_FILES_MAX, POOL_LIMIT_DIVISOR));
     }
 
     fn remove(&self, file: &Arc<File>) {
-        self.0.lock().retain(|other| !Arc::ptr_eq(other, file));
+        self.files.lock().retain(|other| !Arc::ptr_eq(other, file));
     }
 }
 
+/// A file that is either held open, or released and opened on demand.
 pub struct Descriptor {
     pool: Pool,
     handle: Mutex<Handle>,
@@ -35,7 +46,11 @@ pub struct Descriptor {
 
 enum Handle {
     Open(Arc<File>),
-    Released { path: PathBuf, file: Weak<File> },
+    /// `file` stays valid while the pool or a current user holds the descriptor.
+    Released {
+        path: PathBuf,
+        file: Weak<File>,
+    },
 }
 
 impl Descriptor {
@@ -43,6 +58,7 @@ impl Descriptor {
         Descriptor { pool: pool.clone(), handle: Mutex::new(Handle::Open(Arc::new(file))) }
     }
 
+    /// The open file. A released file is opened again if necessary.
     pub fn file(&self) -> io::Result<Arc<File>> {
         match &mut *self.handle.lock() {
             Handle::Open(file) => Ok(file.clone()),
@@ -58,7 +74,7 @@ impl Descriptor {
         }
     }
 
-    /// Opens nothing.
+    /// The metadata of the file. A released file is not opened for this.
     pub fn metadata(&self) -> io::Result<Metadata> {
         match &*self.handle.lock() {
             Handle::Open(file) => file.metadata(),
@@ -66,11 +82,13 @@ impl Descriptor {
         }
     }
 
+    /// Stop holding the file open. Later uses open it at `path`.
     pub fn release(&self, path: PathBuf) {
         *self.handle.lock() = Handle::Released { path, file: Weak::new() };
     }
 
-    /// The pool lets go of the file. Otherwise it would keep its space after a removal.
+    /// Hold the file open from now on. It leaves the pool, because a descriptor there would keep the file's space
+    /// allocated after its removal.
     pub fn keep_open(&self) -> io::Result<()> {
         let file = self.file()?;
         self.pool.remove(&file);

@@ -1,4 +1,7 @@
 //! The lock that admits one process per data directory.
+//!
+//! Two nodes on one directory would overwrite each other's records. So a node holds an exclusive `flock` on the file
+//! `lock`, and writes its process id there, which a second process names in its error.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -7,6 +10,9 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::error::StorageError;
+
+/// The process id at the start of the file is padded to this length.
+const PID_BYTES: usize = 20;
 
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
 #[derive(Debug)]
@@ -18,24 +24,24 @@ impl DirectoryLock {
     /// Lock `directory`, which must exist. The error `InUse` names the process that holds the lock.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, StorageError> {
         let path = directory.join("lock");
-        let io = |operation| {
-            let file = path.display().to_string();
-            move |source| StorageError::Io { operation, file, source }
-        };
-        // Not truncated: until this process holds the lock, the content belongs to the holder.
-        let mut options = OpenOptions::new();
-        let mut file = options.read(true).write(true).create(true).truncate(false).open(&path).map_err(io("open"))?;
+        let io = |operation, source| StorageError::Io { operation, file: path.display().to_string(), source };
+
+        // The file is not truncated: until this process holds the lock, the content belongs to the holder.
+        let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
+        let mut file = opened.map_err(|e| io("open", e))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(in_use(directory, &mut file)),
-            Err(error) => return Err(io("lock")(error.into())),
+            Err(error) => return Err(io("lock", error.into())),
         }
-        // Overwritten in place with a fixed length: on a full disk, a truncated file could not get its block back.
-        write!(file, "{:<20}", std::process::id()).map_err(io("write"))?;
+
+        // The id is overwritten in place with a fixed length: on a full disk, a truncated file could not get its block
+        // back.
+        write!(file, "{:<PID_BYTES$}", std::process::id()).map_err(|e| io("write", e))?;
         Ok(DirectoryLock { _file: Some(file) })
     }
 
-    /// The same for a process that only reads. It admits other readers, and works on a read-only file system.
+    /// Lock `directory` for a process that only reads. This admits other readers, and works on a read-only file system.
     pub fn acquire_shared(directory: &Path) -> Result<DirectoryLock, StorageError> {
         let path = directory.join("lock");
         let io = |operation, source| StorageError::Io { operation, file: path.display().to_string(), source };
@@ -53,10 +59,11 @@ impl DirectoryLock {
     }
 }
 
+/// The error for a directory that another process has locked.
 fn in_use(directory: &Path, file: &mut File) -> StorageError {
     let mut holder = String::new();
     // The process id is only a help for the operator, so read errors are ignored.
-    let _ = file.take(20).read_to_string(&mut holder);
+    let _ = file.take(PID_BYTES as u64).read_to_string(&mut holder);
     let holder = if holder.trim().is_empty() { "unknown" } else { holder.trim() };
     StorageError::InUse { directory: directory.display().to_string(), holder: holder.into() }
 }

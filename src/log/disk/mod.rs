@@ -3,6 +3,8 @@
 //! The log uses the disk only through [`Disk`] and [`DiskFile`]. [`RealDisk`] is a directory of the host;
 //! [`simulated::SimulatedDisk`] is one in memory that can lose power. The traits promise no more than POSIX: a write
 //! is durable after `sync_data` of its file, a name after `sync_dir`; until then, any part of them may survive a crash.
+//! For example, a new segment is safe only after a write, `sync_data`, a rename and `sync_dir`. If the log forgets one
+//! of these steps, a crash of the simulated disk can lose the segment, as a real power failure could.
 //!
 //! Deliberately absent: retries of a failed sync. After the first failure the kernel marks the pages clean, and a
 //! second sync succeeds without writing them. So after an error, the log is not written any more.
@@ -38,7 +40,7 @@ const SLICES_MAX: usize = 1024;
 const DIRECT_ALIGN: usize = 4096;
 /// The largest page of an ARM kernel.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
-/// So long after a change, the blocks of a file are final. ZFS counts them some seconds late.
+/// The number of blocks of a file is final this long after a change. ZFS counts new blocks some seconds late.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 
 /// A flat directory of files. Names contain no separators.
@@ -47,7 +49,7 @@ pub trait Disk: Send + Sync + 'static {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// Create an empty file. An existing file is truncated.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Atomic; replaces `to`.
+    /// Rename a file atomically. An existing file `to` is replaced.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
     /// All names, sorted.
@@ -56,7 +58,8 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self) -> io::Result<()>;
     /// Bytes that are free for new files; 0 if no file can be created.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// The length of a file that is asked for so often that the kernel keeps it in memory.
+    /// The length of a file. For callers that ask so often that the kernel has the answer in memory, and so does not
+    /// wait for the disk.
     fn cached_length(&self, name: &str) -> io::Result<u64> {
         self.open(name)?.length()
     }
@@ -76,6 +79,7 @@ pub trait DiskFile: Send + Sync {
     fn write_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
     /// Fill `buffer` from `offset` on. An error if the file is shorter.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    /// Make all writes to this file durable.
     fn sync_data(&self) -> io::Result<()>;
     /// Release the blocks of this range, which then reads as zeros.
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()>;
@@ -95,14 +99,16 @@ pub trait DiskFile: Send + Sync {
     fn has_name(&self, _name: &str) -> io::Result<bool> {
         Ok(true)
     }
-    /// The file is durable, and keeps this name until [`keep_open`](Self::keep_open). Meanwhile it needs no descriptor.
+    /// Allow the file to be closed between uses, and to be opened again by this name. The file must be durable, and must
+    /// keep the name until [`keep_open`](Self::keep_open).
     fn release(&self, _name: &str) {}
+    /// Undo [`release`](Self::release): hold a descriptor again, so that the file can be renamed or removed.
     fn keep_open(&self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// A directory of the host.
+/// A directory of the host. Methods that may wait for the disk first call [`before_disk`], for the report of stalls.
 pub struct RealDisk {
     directory: Arc<Path>,
     pool: Pool,
@@ -183,16 +189,17 @@ impl Disk for RealDisk {
     }
 }
 
-/// Whether the file system can create no file, whatever blocks it has. One without a limit, such as btrfs, reports that
-/// it has no inodes at all.
+/// Whether the file system has run out of inodes, and so can create no file even with free blocks. A file system without
+/// a limit on inodes, such as btrfs, reports a total of 0.
 pub fn lacks_inodes(disk: &StatVfs) -> bool {
     disk.f_files > 0 && disk.f_favail == 0
 }
 
+/// An open file of a [`RealDisk`].
 struct RealFile {
     directory: Arc<Path>,
     descriptor: Descriptor,
-    /// Known while the file does not change. Each `df` asks all segments.
+    /// The result of `allocated`, cached until the file changes, because each `df` asks all segments.
     allocated: Mutex<Option<u64>>,
 }
 
@@ -210,6 +217,7 @@ impl DiskFile for RealFile {
     fn write_at(&self, mut offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         before_disk();
         let mut rest = slices;
+        // This skips empty slices at the start.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             let count = rest.len().min(SLICES_MAX);
@@ -269,6 +277,7 @@ impl DiskFile for RealFile {
             return Ok(bytes);
         }
         let metadata = self.descriptor.metadata()?;
+        // `st_blocks` counts units of 512 bytes.
         let bytes = metadata.blocks() * 512;
         if metadata.modified()?.elapsed().is_ok_and(|age| age > SETTLED_AFTER) {
             *known = Some(bytes);
@@ -296,38 +305,46 @@ impl DiskFile for RealFile {
     }
 }
 
+/// This range, widened to the alignment of direct reads.
 fn whole_pages(offset: u64, length: usize) -> Range<u64> {
     let align = DIRECT_ALIGN as u64;
     offset - offset % align..(offset + length as u64).next_multiple_of(align)
 }
 
 impl RealFile {
+    /// Run a call that may change the blocks of the file, and forget their cached number.
     fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
         let result = change(&*self.descriptor.file()?);
         *self.allocated.lock() = None;
         result
     }
 
-    /// Uses its own file descriptor, because the log is written through the page cache.
+    /// Read with `O_DIRECT`. This opens the file a second time, because the log is written through the page cache.
     fn read_directly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let buffered = self.descriptor.file()?;
         let path = format!("/proc/self/fd/{}", buffered.as_raw_fd());
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path)?;
+
+        // The range in the file and the address in memory must both be aligned.
         let pages = whole_pages(offset, buffer.len());
-        let (before, length) = ((offset - pages.start) as usize, (pages.end - pages.start) as usize);
-        let mut memory = vec![0; length + DIRECT_ALIGN];
-        let aligned = memory.as_ptr().align_offset(DIRECT_ALIGN);
-        let read = &mut memory[aligned..aligned + length];
+        let pages_bytes = (pages.end - pages.start) as usize;
+        let mut memory = vec![0; pages_bytes + DIRECT_ALIGN];
+        let padding = memory.as_ptr().align_offset(DIRECT_ALIGN);
+        let aligned = &mut memory[padding..padding + pages_bytes];
+
+        // The file may end within the last page, so the loop ends as soon as it has the wanted bytes.
+        let wanted_start = (offset - pages.start) as usize;
+        let wanted_end = wanted_start + buffer.len();
         let mut done = 0;
-        while done < before + buffer.len() {
-            match file.read_at(&mut read[done..], pages.start + done as u64) {
+        while done < wanted_end {
+            match file.read_at(&mut aligned[done..], pages.start + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(bytes) => done += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        buffer.copy_from_slice(&read[before..before + buffer.len()]);
+        buffer.copy_from_slice(&aligned[wanted_start..wanted_end]);
         Ok(())
     }
 

@@ -27,7 +27,7 @@ impl ReadOnlyDisk {
             let entry = entry?;
             // The log uses only names that are valid UTF-8.
             if let Ok(name) = entry.file_name().into_string() {
-                names.insert(name, Arc::new(ReadOnlyFile(Mutex::new(Content::Overlaid(entry.path())))));
+                names.insert(name, ReadOnlyFile::new(Content::OnDisk(entry.path())));
             }
         }
         Ok(ReadOnlyDisk { directory: directory.into(), names: Mutex::new(names) })
@@ -45,7 +45,7 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = Arc::new(ReadOnlyFile(Mutex::new(Content::Changed(Vec::new()))));
+        let file = ReadOnlyFile::new(Content::InMemory(Vec::new()));
         self.names.lock().insert(name.into(), file.clone());
         Ok(file)
     }
@@ -79,60 +79,64 @@ impl Disk for ReadOnlyDisk {
     }
 }
 
-struct ReadOnlyFile(Mutex<Content>);
+/// A file of a [`ReadOnlyDisk`]. The first change copies the whole file into memory.
+struct ReadOnlyFile {
+    content: Mutex<Content>,
+}
 
 enum Content {
-    /// Unchanged, at this path on the disk.
-    Overlaid(PathBuf),
-    Changed(Vec<u8>),
+    /// The file is unchanged, at this path. Each use opens it, because there may be more segments than descriptors.
+    OnDisk(PathBuf),
+    /// The file was changed or created.
+    InMemory(Vec<u8>),
+}
+
+impl ReadOnlyFile {
+    fn new(content: Content) -> Arc<ReadOnlyFile> {
+        Arc::new(ReadOnlyFile { content: Mutex::new(content) })
+    }
 }
 
 impl Content {
-    /// Each use opens the file, because there may be more segments than descriptors.
-    fn file(&self) -> io::Result<Option<File>> {
-        match self {
-            Content::Overlaid(path) => File::open(path).map(Some),
-            Content::Changed(_) => Ok(None),
-        }
-    }
-
-    /// The content, kept in memory from now on and extended to at least `length` bytes.
-    fn bytes(&mut self, length: usize) -> io::Result<&mut Vec<u8>> {
-        if let Some(file) = self.file()? {
+    /// The content for a change. It is kept in memory from now on, and extended to at least `length_min` bytes.
+    fn bytes_mut(&mut self, length_min: usize) -> io::Result<&mut Vec<u8>> {
+        if let Content::OnDisk(path) = self {
+            let file = File::open(path)?;
             let mut bytes = vec![0; file.metadata()?.len() as usize];
             file.read_exact_at(&mut bytes, 0)?;
-            *self = Content::Changed(bytes);
+            *self = Content::InMemory(bytes);
         }
         match self {
-            Content::Changed(bytes) => {
-                bytes.resize(bytes.len().max(length), 0);
+            Content::InMemory(bytes) => {
+                bytes.resize(bytes.len().max(length_min), 0);
                 Ok(bytes)
             }
-            Content::Overlaid(_) => Err(io::Error::other("the file was not read")),
+            Content::OnDisk(_) => Err(io::Error::other("the file was not read")),
         }
     }
 }
 
 impl DiskFile for ReadOnlyFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
-        self.0.lock().bytes(bytes as usize).map(drop)
+        self.content.lock().bytes_mut(bytes as usize)?;
+        Ok(())
     }
 
     fn write_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        let (mut content, mut at) = (self.0.lock(), offset as usize);
+        let mut content = self.content.lock();
+        let mut at = offset as usize;
         for slice in slices.iter() {
-            content.bytes(at + slice.len())?[at..at + slice.len()].copy_from_slice(slice);
-            at += slice.len();
+            let end = at + slice.len();
+            content.bytes_mut(end)?[at..end].copy_from_slice(slice);
+            at = end;
         }
         Ok(())
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let mut content = self.0.lock();
-        match content.file()? {
-            Some(file) => file.read_exact_at(buffer, offset),
-            None => {
-                let bytes = content.bytes(0)?;
+        match &*self.content.lock() {
+            Content::OnDisk(path) => File::open(path)?.read_exact_at(buffer, offset),
+            Content::InMemory(bytes) => {
                 let found = bytes.get(offset as usize..offset as usize + buffer.len());
                 buffer.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
                 Ok(())
@@ -145,8 +149,9 @@ impl DiskFile for ReadOnlyFile {
     }
 
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
-        let mut content = self.0.lock();
-        let all = content.bytes(0)?;
+        let mut content = self.content.lock();
+        // A hole does not extend the file.
+        let all = content.bytes_mut(0)?;
         let end = all.len().min((offset + bytes) as usize);
         if let Some(range) = all.get_mut(offset as usize..end) {
             range.fill(0);
@@ -155,18 +160,17 @@ impl DiskFile for ReadOnlyFile {
     }
 
     fn length(&self) -> io::Result<u64> {
-        let mut content = self.0.lock();
-        match content.file()? {
-            Some(file) => Ok(file.metadata()?.len()),
-            None => Ok(content.bytes(0)?.len() as u64),
+        match &*self.content.lock() {
+            Content::OnDisk(path) => Ok(File::open(path)?.metadata()?.len()),
+            Content::InMemory(bytes) => Ok(bytes.len() as u64),
         }
     }
 
     fn allocated(&self) -> io::Result<u64> {
-        let mut content = self.0.lock();
-        match content.file()? {
-            Some(file) => Ok(file.metadata()?.blocks() * 512),
-            None => Ok(content.bytes(0)?.len() as u64),
+        match &*self.content.lock() {
+            // `st_blocks` counts units of 512 bytes.
+            Content::OnDisk(path) => Ok(File::open(path)?.metadata()?.blocks() * 512),
+            Content::InMemory(bytes) => Ok(bytes.len() as u64),
         }
     }
 }

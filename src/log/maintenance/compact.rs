@@ -1,9 +1,9 @@
 //! Compaction: rewrites the live bodies of segments that are mostly dead, so that these segments can be removed.
 //!
 //! The space of a large dead body is released in place, by a hole. Small dead bodies keep their blocks as long as
-//! anything in their segment is live. Compaction reads and verifies the live bodies of such a segment and queues them
-//! as imports, like bodies from a peer. From then on the index has their new position. The segment is removed when they
-//! are durable there.
+//! anything in their segment is live. For example, a segment of 64 MiB holds thousands of small files, and all but one
+//! are deleted. Compaction reads and verifies the live bodies of such a segment and queues them as imports, like bodies
+//! from a peer. From then on the index has their new position. The segment is removed when they are durable there.
 //!
 //! One call writes a bounded number of bytes, and queues only some of them at a time, so that appends are not delayed
 //! much. It starts with the segments that have the fewest live bytes, because they free the most space per written byte
@@ -25,25 +25,25 @@ use crate::error::StorageError;
 use crate::memory::index::BodyPosition;
 use crate::memory::queue::{Memory, Shared};
 use crate::segment::Segment;
-use crate::segment::format::{ROW_BYTES, RecordKind};
+use crate::segment::format::{ROW_BYTES, RecordKind, SealRow};
 use crate::segment::seal::readable_rows;
 use keelfs_base::limits::BODY_BYTES_MAX;
 
 /// Live bytes that one call rewrites at most.
 const ROUND_BYTES_MAX: u64 = 32 << 20;
 /// Bytes that are read and queued at a time.
-const PIECE_BYTES: usize = 1 << 20;
-/// A segment is compacted only if at least this fraction of it is dead.
-const GAIN_PARTS: u64 = 256;
+const CHUNK_BYTES: usize = 1 << 20;
+/// A segment is compacted only if at least a 256th of it is dead.
+const GAIN_DIVISOR: u64 = 256;
 /// The disk is nearly full if it has space for fewer segments than this.
 const NEARLY_FULL_SEGMENTS: u64 = 2;
-/// On a nearly full disk, a segment is also compacted if this fraction of it is dead, however much is live.
-const GAIN_PARTS_WHEN_NEARLY_FULL: u64 = 8;
-/// In that case, at least so many bytes must be dead: the unused end of a segment, where the next record did not fit,
-/// is no gain.
+/// On a nearly full disk, a segment is also compacted if an eighth of it is dead, however much is live.
+const GAIN_DIVISOR_WHEN_NEARLY_FULL: u64 = 8;
+/// The rule for a nearly full disk also requires this many dead bytes. The unused end of a segment, where the next
+/// record did not fit, counts as dead, but is no gain.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
-/// How many live bytes may be written to free a dead one.
+/// How eagerly segments are compacted. The value is the number of live bytes that may be written to free a dead byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compaction {
     Cheap = 1,
@@ -58,9 +58,10 @@ struct BodyToMove {
     content: Bytes,
 }
 
-/// A segment that is worth compacting.
+/// A segment that compaction could free.
 struct Candidate {
     segment: Arc<Segment>,
+    /// The bytes that compaction would write: the live records, and their rows in a Seal record.
     live_bytes: u64,
 }
 
@@ -75,12 +76,15 @@ impl Log {
             if !self.shared.has_space_for(live_bytes) {
                 return Ok(false);
             }
+
             match self.move_live_bodies(&segment, &mut written) {
                 Err(damaged @ (StorageError::Damaged { .. } | StorageError::NoBody { .. })) => {
                     tracing::warn!(file = segment.path, "cannot compact this segment: {damaged}");
                 }
                 other => other?,
             }
+
+            // On a full disk, free the space right away. A segment can become a spare only if nothing else refers to it.
             drop(segment);
             if self.shared.free_space().free == 0 {
                 self.shared.remove_segments(unused)?;
@@ -94,86 +98,110 @@ impl Log {
     fn move_live_bodies(&self, segment: &Arc<Segment>, written: &mut u64) -> Result<(), StorageError> {
         let mut rows = readable_rows(segment)?.into_iter().peekable();
         while rows.peek().is_some() {
-            let (mut piece, mut bytes) = (Vec::new(), 0);
-            while bytes < PIECE_BYTES
-                && let Some(row) = rows.next()
-            {
-                // The index lists repaired entries like others.
-                let kind = if row.kind == RecordKind::Repair { RecordKind::Entry } else { row.kind };
-                let (index, from) = (row.id.index, BodyPosition { kind, position: row.position });
-                if self.shared.is_live_at(index, from) {
-                    let content = segment.read_body(&from.position, from.kind, index, 0, from.position.body_bytes)?;
-                    bytes += content.len();
-                    piece.push(BodyToMove { index, from, content });
+            let mut chunk = Vec::new();
+            let mut chunk_bytes = 0;
+            while chunk_bytes < CHUNK_BYTES {
+                let Some(row) = rows.next() else { break };
+                if let Some(body) = self.shared.read_if_live(segment, &row)? {
+                    chunk_bytes += body.content.len();
+                    chunk.push(body);
                 }
             }
-            if piece.is_empty() {
+            if chunk.is_empty() {
                 continue;
             }
-            self.barrier(|memory| piece.into_iter().for_each(|body| queue_moved(memory, body)))?;
-            *written += bytes as u64;
+
+            self.barrier(|memory| queue_moves(memory, chunk))?;
+            *written += chunk_bytes as u64;
         }
         Ok(())
     }
 }
 
-/// Queue a body to be rewritten, unless it has moved or died since it was read.
-fn queue_moved(memory: &mut Memory, body: BodyToMove) {
-    if memory.index.body(body.index) == Some(body.from) {
-        memory.import(body.index, body.content);
+/// Queue bodies to be rewritten, except those that have moved or died since they were read.
+fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
+    for body in bodies {
+        if memory.index.body(body.index) == Some(body.from) {
+            memory.import(body.index, body.content);
+        }
     }
 }
 
 impl Shared {
-    /// Whether so many bytes can be written without using up the last segment. The compacted segment is removed
-    /// afterwards, but because of its holes that may free less than a whole one. So the last segment is begun only if
-    /// most of it stays free.
-    fn has_space_for(&self, bytes: u64) -> bool {
-        let (space, bytes) = (self.free_space(), bytes + bytes / 4);
-        let segment = self.options.segment_bytes;
-        let active = self.memory.lock().active_free_bytes;
-        bytes <= space.with_reserve || bytes + segment / 4 <= active || (bytes <= segment / 4 && space.all >= segment)
+    /// Whether there is space to rewrite `live_bytes`.
+    ///
+    /// The last segment of the reserve must not be used up. The compacted segment is removed afterwards, but because of
+    /// its holes that may free less than a whole segment. So compaction begins the last segment only if most of it
+    /// stays free.
+    fn has_space_for(&self, live_bytes: u64) -> bool {
+        let space = self.free_space();
+        let segment_bytes = self.options.segment_bytes;
+        let active_free_bytes = self.memory.lock().active_free_bytes;
+        // With a margin of a quarter.
+        let needed = live_bytes + live_bytes / 4;
+
+        let fits_before_last_segment = needed <= space.with_reserve;
+        let fits_well_in_active_segment = needed + segment_bytes / 4 <= active_free_bytes;
+        let takes_little_of_last_segment = needed <= segment_bytes / 4 && space.all >= segment_bytes;
+        fits_before_last_segment || fits_well_in_active_segment || takes_little_of_last_segment
     }
 
-    fn is_live_at(&self, index: u64, body: BodyPosition) -> bool {
-        matches!(body.kind, RecordKind::Entry | RecordKind::Import)
-            && self.memory.lock().index.body(index) == Some(body)
-    }
-
-    /// Those of the segments that are worth compacting, those with the fewest live bytes first.
-    fn worth_compacting(&self, unused: UnusedSegments, compaction: Compaction) -> Vec<Candidate> {
-        let candidates: Vec<Candidate> = {
-            let memory = self.memory.lock();
-            let mut older_end = 0;
-            let segments =
-                memory.segments.iter().filter(|(_, segment)| unused.contains(segment)).filter_map(|(at, segment)| {
-                    // A segment that truncates entries of older segments is removed after them. Until then, compaction
-                    // frees nothing.
-                    let is_removable = !segment.bounds.truncates_below(older_end);
-                    older_end = older_end.max(segment.bounds.entries_end());
-                    let live = memory.index.live_in(*at).filter(|_| is_removable)?;
-                    Some(Candidate {
-                        segment: segment.clone(),
-                        live_bytes: live.bytes + live.bodies * ROW_BYTES as u64,
-                    })
-                });
-            segments.collect()
+    /// Read and verify the body of this record. `None` if the index does not refer to it.
+    fn read_if_live(&self, segment: &Segment, row: &SealRow) -> Result<Option<BodyToMove>, StorageError> {
+        let kind = match row.kind {
+            // The index lists a repaired entry like any other entry.
+            RecordKind::Entry | RecordKind::Repair => RecordKind::Entry,
+            RecordKind::Import => RecordKind::Import,
+            _ => return Ok(None),
         };
+        let index = row.id.index;
+        let from = BodyPosition { kind, position: row.position };
+        let is_live = self.memory.lock().index.body(index) == Some(from);
+        if !is_live {
+            return Ok(None);
+        }
+        let content = segment.read_body(&row.position, kind, index, 0, row.position.body_bytes)?;
+        Ok(Some(BodyToMove { index, from, content }))
+    }
+
+    /// The unused segments that are worth compacting, in ascending order of their live bytes.
+    fn worth_compacting(&self, unused: UnusedSegments, compaction: Compaction) -> Vec<Candidate> {
+        let mut candidates = self.candidates(unused);
         let is_nearly_full = self.free_space().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;
-        let mut worth: Vec<_> = candidates
-            .into_iter()
-            .filter(|candidate| candidate.is_worth_compacting(compaction, is_nearly_full))
-            .collect();
-        worth.sort_by_key(|candidate| (candidate.live_bytes, candidate.segment.header.sequence));
-        worth
+        candidates.retain(|candidate| candidate.is_worth_compacting(compaction, is_nearly_full));
+        candidates.sort_by_key(|candidate| (candidate.live_bytes, candidate.segment.header.sequence));
+        candidates
+    }
+
+    /// The unused segments that only their live bodies keep from being removed.
+    fn candidates(&self, unused: UnusedSegments) -> Vec<Candidate> {
+        let memory = self.memory.lock();
+        let mut candidates = Vec::new();
+        // The older unused segments hold only entries below this index.
+        let mut older_end = 0;
+        for (sequence, segment) in memory.segments.iter().filter(|(_, segment)| unused.contains(segment)) {
+            // A segment that truncates entries of older segments is removed after them. Until then, compaction frees
+            // nothing.
+            let is_removable = !segment.bounds.truncates_below(older_end);
+            older_end = older_end.max(segment.bounds.entries_end());
+
+            if is_removable && let Some(live) = memory.index.live_in(*sequence) {
+                let live_bytes = live.bytes + live.bodies * ROW_BYTES as u64;
+                candidates.push(Candidate { segment: segment.clone(), live_bytes });
+            }
+        }
+        candidates
     }
 }
 
 impl Candidate {
     fn is_worth_compacting(&self, compaction: Compaction, is_nearly_full: bool) -> bool {
-        let size = self.segment.header.bytes;
-        let dead = self.segment.file.allocated().unwrap_or(size).saturating_sub(self.live_bytes);
-        dead >= (self.live_bytes / compaction as u64).max(size / GAIN_PARTS)
-            || (is_nearly_full && dead >= GAIN_BYTES_WHEN_NEARLY_FULL.max(size / GAIN_PARTS_WHEN_NEARLY_FULL))
+        let segment_bytes = self.segment.header.bytes;
+        let allocated_bytes = self.segment.file.allocated().unwrap_or(segment_bytes);
+        let dead_bytes = allocated_bytes.saturating_sub(self.live_bytes);
+
+        let gain_min = (self.live_bytes / compaction as u64).max(segment_bytes / GAIN_DIVISOR);
+        let gain_min_when_nearly_full = GAIN_BYTES_WHEN_NEARLY_FULL.max(segment_bytes / GAIN_DIVISOR_WHEN_NEARLY_FULL);
+        dead_bytes >= gain_min || (is_nearly_full && dead_bytes >= gain_min_when_nearly_full)
     }
 }

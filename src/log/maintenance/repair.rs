@@ -1,8 +1,11 @@
 //! Finds damage and replaces it with intact copies.
 //!
-//! A damaged record is never changed. An intact copy comes from a peer and is appended: a body as an Import, an entry
-//! that is still in the Raft log as a Repair. A copy is accepted only if it matches what this node still knows: the id
-//! of the entry, its lengths, and the checksums in the head of the damaged record if that head is intact.
+//! For example, the scrub calls [`Log::verify`] for entry 41, and learns that the body is damaged. `raft` fetches the
+//! body from a peer, checks it with [`Log::accepts_body`], and stores it with [`Log::import_body`].
+//!
+//! A damaged record is never changed. The copy is appended: a body as an Import record, an entry that is still in the
+//! Raft log as a Repair record. A copy is accepted only if it matches what this node still knows: the id of the entry,
+//! its lengths, and the checksums in the head of the damaged record if that head is intact.
 
 use std::sync::Arc;
 
@@ -11,9 +14,8 @@ use bytes::Bytes;
 use crate::Log;
 use crate::entry::{Body, Entry, EntryId};
 use crate::error::StorageError;
-use crate::memory::index::BodyPosition;
 use crate::memory::queue::{Done, Shared};
-use crate::segment::format::{LARGE_BODY_BYTES, Position, RecordKind, corrupt_block};
+use crate::segment::format::{Position, RecordKind, is_body_intact};
 use crate::segment::{ReadAhead, Segment};
 
 /// A written record as the index describes it.
@@ -21,7 +23,7 @@ struct StoredRecord {
     segment: Arc<Segment>,
     position: Position,
     kind: RecordKind,
-    /// Only for an entry of the Raft log.
+    /// The id, if the record is an entry of the Raft log. `None` for a purged or imported body.
     id: Option<EntryId>,
 }
 
@@ -47,20 +49,20 @@ impl Log {
     /// Whether these bytes can be the body of entry `index`: the length matches, and so do the checksums if they are
     /// readable.
     pub fn accepts_body(&self, index: u64, body: &Bytes) -> Result<bool, StorageError> {
-        let stored = self.shared.stored(index)?;
-        Ok(stored.last().is_none_or(|stored| stored.accepts(index, None, body)))
+        let records = self.shared.stored_records(index)?;
+        Ok(records.last().is_none_or(|record| record.accepts(index, None, body)))
     }
 
     /// Whether this can be the entry with its index in the Raft log: id and lengths match, and so do the checksums if
     /// they are readable.
     pub fn accepts_entry(&self, entry: &Entry) -> Result<bool, StorageError> {
-        let (Some(id), Body::Bytes(body)) = (self.entry_id(entry.id.index), &entry.body) else { return Ok(false) };
-        let stored = self.shared.stored(id.index)?;
-        let slot = stored.first().filter(|stored| stored.id == Some(entry.id));
-        Ok(slot.is_some_and(|slot| {
-            slot.position.command_bytes as usize == entry.command.len()
-                && slot.accepts(id.index, Some(&entry.command), body)
-        }))
+        let Some(id) = self.entry_id(entry.id.index) else { return Ok(false) };
+        let Body::Bytes(body) = &entry.body else { return Ok(false) };
+        let records = self.shared.stored_records(id.index)?;
+        let Some(record) = records.first().filter(|record| record.id == Some(entry.id)) else { return Ok(false) };
+
+        let has_command_length = record.position.command_bytes as usize == entry.command.len();
+        Ok(has_command_length && record.accepts(id.index, Some(&entry.command), body))
     }
 
     /// Replace a damaged entry of the Raft log with an intact copy, which is readable at once and durable when `done`
@@ -78,6 +80,7 @@ impl Log {
 }
 
 impl StoredRecord {
+    /// Whether this body, and this command if one is given, can be the content of the record.
     fn accepts(&self, index: u64, command: Option<&Bytes>, body: &Bytes) -> bool {
         if self.position.body_bytes as usize != body.len() {
             return false;
@@ -86,60 +89,59 @@ impl StoredRecord {
         let Ok(head) = self.segment.read_head(&self.position, self.kind, index) else { return true };
         let command_crc = self.segment.command_crc(&self.position, &head);
         let is_command_equal = command.is_none_or(|command| command_crc == Some(crc32c::crc32c(command)));
-        is_command_equal && corrupt_block(&head, 0, body).is_none()
+        is_command_equal && is_body_intact(&head, body)
     }
 }
 
 impl Shared {
     /// The written records of this index: first the entry in the Raft log, then an imported or purged body.
-    fn stored(&self, index: u64) -> Result<Vec<StoredRecord>, StorageError> {
+    fn stored_records(&self, index: u64) -> Result<Vec<StoredRecord>, StorageError> {
         let memory = self.memory.lock();
-        let record = |position: Position, kind, id| {
-            let segment = self.segment(&memory, &position, index)?;
-            Ok::<_, StorageError>(StoredRecord { segment, position, kind, id })
-        };
-        let mut stored = Vec::new();
+        let mut records = Vec::new();
         if let Some(slot) = memory.index.slot(index).filter(|slot| slot.position.is_written()) {
-            stored.push(record(slot.position, RecordKind::Entry, memory.index.id(index))?);
+            let segment = self.segment(&memory, &slot.position, index)?;
+            let id = memory.index.id(index);
+            records.push(StoredRecord { segment, position: slot.position, kind: RecordKind::Entry, id });
         }
         if let Some(body) = memory.index.body(index).filter(|body| body.position.is_written()) {
-            stored.push(record(body.position, body.kind, None)?);
+            let segment = self.segment(&memory, &body.position, index)?;
+            records.push(StoredRecord { segment, position: body.position, kind: body.kind, id: None });
         }
-        Ok(stored)
+        Ok(records)
     }
 
+    /// See [`Log::verify`].
     fn verify(&self, index: u64, ahead: &mut ReadAhead) -> Result<u64, StorageError> {
         let mut bytes = 0;
-        for StoredRecord { segment, position, kind, id } in self.stored(index)? {
-            let verified = match (segment.verify(&position, kind, index, ahead), id) {
-                (Err(damaged), Some(id)) => self.read_repaired(&segment, &position, id, damaged).map(drop),
-                (Err(damaged), None) => {
-                    Err(damage_or_no_body(damaged, &segment, BodyPosition { kind, position }, index))
-                }
-                (Ok(()), _) => Ok(()),
-            };
-            match verified {
-                // It was repaired, purged or reclaimed during the read.
-                Err(_) if !self.is_stored_at(index, &position) => {}
-                verified => verified?,
+        for record in self.stored_records(index)? {
+            let verified = self.verify_record(&record, index, ahead);
+            // An error does not count if the record was repaired, purged or reclaimed during the read.
+            if let Err(error) = verified
+                && self.is_stored_at(index, &record.position)
+            {
+                return Err(error);
             }
-            bytes += position.end() - position.offset as u64;
+            bytes += record.position.record_bytes();
         }
         Ok(bytes)
     }
 
+    fn verify_record(&self, record: &StoredRecord, index: u64, ahead: &mut ReadAhead) -> Result<(), StorageError> {
+        let StoredRecord { segment, position, kind, id } = record;
+        let Err(damaged) = segment.verify(position, *kind, index, ahead) else { return Ok(()) };
+        match id {
+            // An entry of the Raft log counts as intact if an import replaces its damaged body.
+            Some(id) => self.read_repaired(segment, position, *id, damaged).map(drop),
+            // The body was reclaimed.
+            None if segment.is_hole(position) => Err(StorageError::NoBody { index }),
+            None => Err(damaged),
+        }
+    }
+
+    /// Whether the index still has the entry or the body with this index at this position.
     fn is_stored_at(&self, index: u64, position: &Position) -> bool {
         let memory = self.memory.lock();
         let in_log = memory.index.slot(index).is_some_and(|slot| slot.position == *position);
         in_log || memory.index.body(index).is_some_and(|body| body.position == *position)
-    }
-}
-
-/// `NoBody` if the body was reclaimed, or else the damage.
-fn damage_or_no_body(damaged: StorageError, segment: &Segment, body: BodyPosition, index: u64) -> StorageError {
-    if body.position.body_bytes >= LARGE_BODY_BYTES && segment.is_hole(&body.position) {
-        StorageError::NoBody { index }
-    } else {
-        damaged
     }
 }

@@ -1,5 +1,8 @@
-//! The bytes of recent entries. Queued entries exist only here and are never evicted; durable ones are evicted, oldest
-//! first, when the cache exceeds its size or its number of entries.
+//! The bytes of recent entries, so that Raft can replicate and apply them without reading the disk.
+//!
+//! An entry enters the cache when it is queued. Until the writer has made it durable, reads find it only here, so it is
+//! never evicted. Durable entries are evicted, lowest index first, when the cache exceeds its size or its number of
+//! entries.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +10,11 @@ use bytes::Bytes;
 
 /// Memory per entry in addition to its bytes: a slot in the map and two handles. Measured with entries of 170 bytes.
 const ENTRY_BYTES: usize = 200;
-/// The most durable entries. Without this limit, entries with little or no data would fill the whole size, although
-/// they are rarely read again.
+/// The cache evicts durable entries while it has more entries than this. Without this limit, entries with little or no
+/// data would fill the whole size, although they are rarely read again.
 const ENTRIES_MAX: usize = 32_768;
 
+/// The bytes of one entry.
 pub struct CachedEntry {
     /// Identifies the append. An entry that replaces a truncated one with the same index has another serial.
     pub serial: u64,
@@ -25,6 +29,8 @@ impl CachedEntry {
     }
 }
 
+/// Recent entries by their index.
+///
 /// Caveat: a cached slice keeps the whole buffer alive that it was cut from. The size limit does not count that.
 pub struct Cache {
     entries: BTreeMap<u64, CachedEntry>,
@@ -49,7 +55,7 @@ impl Cache {
         self.entries.get(&index)
     }
 
-    /// Mark an entry as durable. False if that append is no longer in the log.
+    /// Mark an entry as durable. False if the append with this serial was truncated or replaced meanwhile.
     pub fn set_durable(&mut self, index: u64, serial: u64) -> bool {
         match self.entries.get_mut(&index) {
             Some(cached) if cached.serial == serial => {

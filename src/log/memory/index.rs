@@ -1,8 +1,13 @@
-//! The position of every entry and every body.
+//! The index: the position of every entry and every body.
 //!
-//! An entry of the Raft log takes 40 bytes of memory; below the purge point, only entries with a body take any. A body
-//! that was imported from a peer is kept apart from the entry with that index, because a later truncation may remove
-//! the entry.
+//! Each entry of the Raft log has a *slot*, which takes 40 bytes of memory. When an entry is purged, its slot is
+//! removed, and its body, if it has one, moves to a map of bodies. For example, the log holds the entries 41 to 43, and
+//! only entry 41 has a body. After a purge up to 42, the index has the slot of 43 and the body of 41.
+//!
+//! A body that was imported from a peer is in that map too, even if the entry with that index still has a slot, because
+//! a later truncation may remove the entry.
+//!
+//! A written body that is truncated or replaced goes to the list [`Index::dead`], so that its space is freed later.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,41 +20,52 @@ pub struct Slot {
     pub term: u64,
     pub node: u64,
     /// Total bytes of the entries up to and including this one, counted since the log was opened.
-    sum: u64,
+    total_bytes: u64,
     pub position: Position,
 }
 
-/// A body that is imported, or below the purge point.
+/// Where a body is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyPosition {
+    /// The kind of the record that holds the body: an entry or an import.
     pub kind: RecordKind,
     pub position: Position,
 }
 
-/// Live bodies of a segment, below the purge point or imported.
+/// Counts the live bodies of a segment that are below the purge point or imported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LiveBodies {
     pub bodies: u64,
+    /// The bytes of their whole records.
     pub bytes: u64,
 }
 
-/// I1  `slots[i]` is entry `first + i`; the log has no holes.
-/// I2  `first` is greater than the index of `purged`.
-/// I3  An unwritten position belongs to a queued record, whose bytes are in the cache or among the queued imports.
-/// I4  `bodies_in[s]` counts the written bodies of segment `s` in `bodies`, and the bytes of their records.
+/// The positions of all entries and bodies.
+///
+/// Invariants:
+///
+/// * `slots[i]` is entry `first + i`; the log has no holes.
+/// * `first` is greater than the index of `purged`.
+/// * An unwritten position belongs to a queued record, whose bytes are in the cache or among the queued imports.
+/// * `bodies_in[s]` counts the written bodies of segment `s` in `bodies`, and the bytes of their records.
 #[derive(Default)]
 pub struct Index {
+    /// The purge point: the last entry that was removed from the beginning of the Raft log.
     pub purged: Option<EntryId>,
     first: u64,
     slots: VecDeque<Slot>,
+    /// The purged and the imported bodies, by log index.
     bodies: BTreeMap<u64, BodyPosition>,
+    /// By the sequence of the segment.
     bodies_in: BTreeMap<u32, LiveBodies>,
     /// Written bodies that are dead, and whose space is not released yet.
     pub dead: Vec<Position>,
-    sum: u64,
+    /// Bytes of all entries that were pushed since the log was opened.
+    total_bytes: u64,
 }
 
 impl Index {
+    /// The index of the first entry of the Raft log; equal to [`next`](Self::next) if the log is empty.
     pub fn first(&self) -> u64 {
         self.first
     }
@@ -59,13 +75,16 @@ impl Index {
         self.first + self.slots.len() as u64
     }
 
+    /// Let an empty log begin at this index.
     pub fn begin_at(&mut self, index: u64) {
         assert!(self.slots.is_empty() && self.purged.is_none());
         self.first = index;
     }
 
+    /// `None` if the Raft log does not hold this entry.
     pub fn slot(&self, index: u64) -> Option<&Slot> {
-        self.slots.get(usize::try_from(index.checked_sub(self.first)?).ok()?)
+        let offset = index.checked_sub(self.first)?;
+        self.slots.get(usize::try_from(offset).ok()?)
     }
 
     /// The id of an entry of the log, or of the purge point.
@@ -81,9 +100,10 @@ impl Index {
         self.next().checked_sub(1).and_then(|index| self.id(index))
     }
 
+    /// Add the next entry of the Raft log.
     pub fn push(&mut self, id: EntryId, position: Position) {
-        self.sum += position.command_bytes as u64 + position.body_bytes as u64 + position.head_bytes() as u64;
-        self.slots.push_back(Slot { term: id.term, node: id.node, sum: self.sum, position });
+        self.total_bytes += entry_bytes(&position);
+        self.slots.push_back(Slot { term: id.term, node: id.node, total_bytes: self.total_bytes, position });
     }
 
     /// Remove the entries from `next` on.
@@ -106,25 +126,31 @@ impl Index {
         }
         self.first = self.first.max(upto.index + 1);
         self.purged = Some(upto);
-        // A ring uses all of its capacity in turn, so it would keep the memory of the longest log.
+        // A ring buffer cycles through all of its capacity, so without this it would keep the memory of the longest log.
         self.slots.shrink_to(2 * self.slots.len());
     }
 
-    /// An imported body takes precedence: it is the committed one, and may replace a damaged one.
+    /// Keep the body of an entry that is being purged. If an import of that index exists, the import stays instead: it
+    /// is the committed body, and may be the replacement for a damaged one.
     fn keep_body(&mut self, index: u64, position: Position) {
-        match position.body_bytes {
-            0 => {}
-            _ if self.bodies.contains_key(&index) => self.add_dead(position),
-            _ => self.set_body(index, BodyPosition { kind: RecordKind::Entry, position }),
+        if position.body_bytes == 0 {
+            return;
+        }
+        if self.bodies.contains_key(&index) {
+            self.add_dead(position);
+        } else {
+            self.set_body(index, BodyPosition { kind: RecordKind::Entry, position });
         }
     }
 
+    /// Remember a dead body, unless it was never written and so takes no space.
     fn add_dead(&mut self, position: Position) {
         if position.is_written() {
             self.dead.push(position);
         }
     }
 
+    /// The purged or imported body with this index. The body of an entry in the Raft log is in its slot instead.
     pub fn body(&self, index: u64) -> Option<BodyPosition> {
         self.bodies.get(&index).copied()
     }
@@ -138,6 +164,7 @@ impl Index {
         }
     }
 
+    /// Store the position of a body. A previous body with this index becomes dead.
     pub fn set_body(&mut self, index: u64, body: BodyPosition) {
         self.drop_body(index);
         self.count(body.position, 1);
@@ -158,14 +185,16 @@ impl Index {
         Some(old.position)
     }
 
+    /// Update the counts of the body's segment. `change` is 1 for an added body, and -1 for a removed one.
     fn count(&mut self, position: Position, change: i64) {
-        if position.is_written() {
-            let live = self.bodies_in.entry(position.segment).or_default();
-            live.bodies = live.bodies.saturating_add_signed(change);
-            live.bytes = live.bytes.saturating_add_signed(change * (position.end() - position.offset as u64) as i64);
-            if live.bodies == 0 {
-                self.bodies_in.remove(&position.segment);
-            }
+        if !position.is_written() {
+            return;
+        }
+        let live = self.bodies_in.entry(position.segment).or_default();
+        live.bodies = live.bodies.saturating_add_signed(change);
+        live.bytes = live.bytes.saturating_add_signed(change * position.record_bytes() as i64);
+        if live.bodies == 0 {
+            self.bodies_in.remove(&position.segment);
         }
     }
 
@@ -174,18 +203,17 @@ impl Index {
         self.bodies_in.get(&segment).copied()
     }
 
-    /// The entry with this index was written at `position`. It may have been purged in the meantime.
+    /// Note that the entry with this index was written at `position`. It may have been purged in the meantime.
     pub fn entry_written(&mut self, index: u64, position: Position) {
-        let first = self.first;
-        if index >= first {
-            // An earlier position holds a damaged copy.
-            if let Some(slot) = self.slots.get_mut((index - first) as usize) {
-                let before = std::mem::replace(&mut slot.position, position);
-                if before.body_bytes > 0 {
-                    self.add_dead(before);
-                }
+        if index >= self.first {
+            let Some(slot) = self.slots.get_mut((index - self.first) as usize) else { return };
+            // The previous position is unwritten, unless this write is a repair. Then the damaged copy is dead now.
+            let previous = std::mem::replace(&mut slot.position, position);
+            if previous.body_bytes > 0 {
+                self.add_dead(previous);
             }
         } else if position.body_bytes > 0 {
+            // The entry was purged while it was queued. Its body is live, unless it was removed or an import replaces it.
             match self.body(index) {
                 Some(body) if body.kind == RecordKind::Entry => {
                     self.set_body(index, BodyPosition { kind: RecordKind::Entry, position })
@@ -195,31 +223,32 @@ impl Index {
         }
     }
 
-    /// The first segment that holds an entry of the log; `None` if no entry is written yet. O(n), because the repaired
-    /// copy of an entry is stored behind the entries that follow it.
+    /// The first segment that holds an entry of the log; `None` if no entry is written yet. Looks at all slots, because
+    /// the repaired copy of an entry is stored behind the entries that follow it.
     pub fn first_segment(&self) -> Option<u32> {
-        self.slots.iter().map(|slot| slot.position.segment).filter(|segment| *segment != 0).min()
+        self.slots.iter().filter(|slot| slot.position.is_written()).map(|slot| slot.position.segment).min()
     }
 
     /// The smallest index, from `from` on, for which an entry or a body is stored.
     pub fn next_stored(&self, from: u64) -> Option<u64> {
-        let slot = Some(from.max(self.first)).filter(|index| *index < self.next());
-        let body = self.bodies.range(from..).next().map(|(index, _)| *index);
-        slot.into_iter().chain(body).min()
+        let next_entry = Some(from.max(self.first)).filter(|index| *index < self.next());
+        let next_body = self.bodies.range(from..).next().map(|(index, _)| *index);
+        next_entry.into_iter().chain(next_body).min()
     }
 
-    /// Total bytes of the entries after `index`.
+    /// Total bytes of the entries of the Raft log after `index`.
     pub fn bytes_since(&self, index: u64) -> u64 {
-        let before = match (self.slot(index), self.slots.front()) {
-            (Some(slot), _) => slot.sum,
-            (None, Some(front)) if index < self.first => {
-                front.sum
-                    - front.position.command_bytes as u64
-                    - front.position.body_bytes as u64
-                    - front.position.head_bytes() as u64
-            }
+        let total_before = match (self.slot(index), self.slots.front()) {
+            (Some(slot), _) => slot.total_bytes,
+            // `index` is purged, so all entries count, including the first.
+            (None, Some(first)) if index < self.first => first.total_bytes - entry_bytes(&first.position),
             _ => return 0,
         };
-        self.slots.back().map_or(0, |last| last.sum - before)
+        self.slots.back().map_or(0, |last| last.total_bytes - total_before)
     }
+}
+
+/// Bytes of the record of an entry, without padding.
+fn entry_bytes(position: &Position) -> u64 {
+    position.head_bytes() as u64 + position.command_bytes as u64 + position.body_bytes as u64
 }

@@ -1,4 +1,14 @@
 //! The state that callers and the writer share: the log in memory, and the queue that keeps all changes in order.
+//!
+//! A caller never writes a record itself. With [`Shared::submit`], it changes the log in memory and queues [`Job`]s,
+//! both under one lock. The writer executes the jobs in order. So the records on disk have the same order as the
+//! changes in memory, and the log in memory is ahead of the disk by the jobs that are not completed yet.
+//!
+//! For example, a follower appends entry 42, and a new leader replaces that entry before it is written. The queue is
+//! then: entry 42, callback, truncation, another entry 42, callback. The writer writes both entries, but only the second
+//! position may enter the index. So each queued entry and import has a *serial*, a number that is never used again.
+//!
+//! When nothing is queued, the writer may still write a *mark*: a record of how far the log is durable and committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,15 +33,19 @@ use crate::segment::format::{HEADER_BYTES, Position, ROW_BYTES, RecordKind};
 const MARK_DELAY: Duration = Duration::from_millis(50);
 /// Space that is reserved for the State record at the start of a segment. Its vote has at most 1 KiB.
 const STATE_BYTES_MAX: u32 = 2048;
+/// The number of the only kind of operation in [`Shared::syncs`].
+pub const SYNC_TIMING: usize = 0;
 
 /// One step of the writer. The writer executes them in order.
 pub enum Job {
+    /// The next entry of the Raft log.
     Entry {
         id: EntryId,
         serial: u64,
         command: Bytes,
         body: Bytes,
     },
+    /// A body without its entry.
     Import {
         index: u64,
         serial: u64,
@@ -45,9 +59,11 @@ pub enum Job {
         body: Bytes,
     },
     Vote(Bytes),
+    /// Remove the entries after `last`, or all if it is `None`.
     Truncate {
         last: Option<EntryId>,
     },
+    /// Remove the entries up to and including `upto`.
     Purge {
         upto: EntryId,
     },
@@ -56,7 +72,6 @@ pub enum Job {
 }
 
 impl Job {
-    /// Whether this is a vote or a callback.
     pub fn is_vote_or_callback(&self) -> bool {
         matches!(self, Job::Vote(_) | Job::Done(_))
     }
@@ -69,16 +84,18 @@ pub struct Batch {
     pub committed: Option<EntryId>,
 }
 
-/// The next task of the writer.
+/// The next task of the writer. `Mark` and `Close` carry the committed point.
 pub enum Work {
     Batch(Batch),
     /// Nothing is queued: record how far the log is durable and committed.
     Mark(Option<EntryId>),
+    /// The log was dropped and nothing is queued: write a last mark if one is needed, and end.
     Close(Option<EntryId>),
 }
 
 /// Called with the result when a change is durable or has failed.
 pub type Done = Box<dyn FnOnce(Result<(), Arc<StorageError>>) + Send>;
+/// Called with the first fatal error of the writer.
 pub type OnFailure = Box<dyn FnOnce(Arc<StorageError>) + Send>;
 
 /// The first and last entries of the log.
@@ -91,41 +108,53 @@ pub struct LogState {
     pub durable: Option<EntryId>,
 }
 
-/// The state of the log in memory.
+/// An imported body that is not durable yet.
+pub struct QueuedImport {
+    pub serial: u64,
+    pub body: Bytes,
+}
+
+/// The state of the log in memory. [`Shared`] holds it under one lock.
 pub struct Memory {
     pub index: Index,
     pub cache: Cache,
-    /// Imported bodies that are still queued, with their serials.
-    pub imports: BTreeMap<u64, (u64, Bytes)>,
+    /// Imported bodies that are still queued, by log index.
+    pub imports: BTreeMap<u64, QueuedImport>,
+    /// All segments, by sequence number.
     pub segments: BTreeMap<u32, Arc<Segment>>,
-    /// What had happened to the files of these segments when they were sealed. Their names lead to no complete copy.
+    /// The segments whose files somebody had deleted, replaced or truncated before they were sealed, each with the
+    /// result of [`Segment::loss`]. Their names lead to no complete copy.
     pub lost_before_seal: BTreeMap<u32, &'static str>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
-    /// The segment in which the current batch began. The index learns the positions of its records when all of them are
-    /// durable.
+    /// The segment in which the current batch began. The index learns the positions of a batch only when the whole
+    /// batch is durable. So this segment and later ones may hold records that the index does not know yet.
     pub batch_segment: u32,
     /// Free bytes of the active segment.
     pub active_free_bytes: u64,
-    /// Spares that are becoming segments.
+    /// The number of spares that are becoming segments.
     pub segments_in_progress: u64,
     /// While a spare is being allocated: the free bytes of the disk before that.
     pub free_before_spare: Option<u64>,
     /// Names of the spare segment files, which are the reserve.
     pub spares: Vec<String>,
+    /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
+    /// The committed point as Raft has reported it. It may be ahead of the durable entries.
     pub committed: Option<EntryId>,
     /// All entries below this index are durable.
     pub durable_next: u64,
+    /// The error that has closed the log for writing.
     pub failed: Option<Arc<StorageError>>,
     pub on_failure: Vec<OnFailure>,
     /// The writer waits for work without a time limit.
     pub is_writer_idle: bool,
     queue: Vec<Job>,
-    next_serial: u64,
+    last_serial: u64,
+    /// The last clone of the log was dropped.
     closing: bool,
-    /// `committed` has changed since the last mark.
-    unmarked: bool,
+    /// `committed` has changed since the writer last took it.
+    is_committed_changed: bool,
 }
 
 impl Memory {
@@ -148,10 +177,10 @@ impl Memory {
             failed: None,
             on_failure: Vec::new(),
             queue: Vec::new(),
-            next_serial: 1,
+            last_serial: 1,
             is_writer_idle: false,
             closing: false,
-            unmarked: false,
+            is_committed_changed: false,
         }
     }
 
@@ -181,7 +210,7 @@ impl Memory {
 
     /// Put a queued entry into the cache. Returns its serial.
     fn cache_entry(&mut self, id: EntryId, command: &Bytes, body: &Bytes) -> u64 {
-        let serial = self.serial();
+        let serial = self.new_serial();
         let cached = CachedEntry { serial, command: command.clone(), body: body.clone(), durable: false };
         self.cache.insert(id.index, cached);
         serial
@@ -189,34 +218,36 @@ impl Memory {
 
     /// Queue the body of an entry that is not in the Raft log, or no longer. It is readable at once.
     pub fn import(&mut self, index: u64, body: Bytes) {
-        let serial = self.serial();
+        let serial = self.new_serial();
         let position = Position { body_bytes: body.len() as u32, ..Position::default() };
         self.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
-        self.imports.insert(index, (serial, body.clone()));
+        self.imports.insert(index, QueuedImport { serial, body: body.clone() });
         self.push(Job::Import { index, serial, body });
     }
 
-    fn serial(&mut self) -> u64 {
-        self.next_serial += 1;
-        self.next_serial
+    fn new_serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
     }
 
     pub fn state(&self) -> LogState {
         LogState { last_purged: self.index.purged, last: self.index.last(), durable: self.durable() }
     }
 
+    /// The last durable entry, or the purge point if no later entry is durable.
     pub fn durable(&self) -> Option<EntryId> {
         self.durable_next.checked_sub(1).and_then(|index| self.index.id(index)).or(self.index.purged)
     }
 
     /// The committed point, but at most the last durable entry.
     pub fn committed(&self) -> Option<EntryId> {
-        let (committed, durable) = (self.committed?, self.durable()?);
+        let committed = self.committed?;
+        let durable = self.durable()?;
         Some(if durable.index < committed.index { durable } else { committed })
     }
 
     pub fn set_committed(&mut self, committed: Option<EntryId>) {
-        self.unmarked |= self.committed != committed;
+        self.is_committed_changed |= self.committed != committed;
         self.committed = committed;
     }
 
@@ -225,15 +256,15 @@ impl Memory {
         self.index.truncate(next);
         self.cache.remove_from(next);
         self.durable_next = self.durable_next.min(next);
-        // Otherwise it would refer to the entries that replace them.
+        // A committed point among the removed entries would later seem to cover the entries that replace them.
         if self.committed.is_some_and(|committed| committed.index >= next) {
             self.set_committed(self.index.last());
         }
         self.queue.push(Job::Truncate { last: self.index.last() });
     }
 
-    fn take(&mut self) -> Batch {
-        self.unmarked = false;
+    fn take_batch(&mut self) -> Batch {
+        self.is_committed_changed = false;
         Batch { jobs: std::mem::take(&mut self.queue), committed: self.committed }
     }
 
@@ -243,27 +274,36 @@ impl Memory {
     }
 }
 
+/// What the clones of a log and its writer share. Other modules add the methods for reads, space and maintenance.
 pub struct Shared {
     pub disk: Arc<dyn Disk>,
     pub options: Options,
     pub memory: Mutex<Memory>,
     /// Size of the newest snapshot in bytes.
     pub snapshot_bytes: AtomicU64,
-    /// The syncs of the writer.
+    /// How long the syncs of the writer took.
     pub syncs: Timings,
     /// Held while a spare is created, or a segment without a spare.
     pub creating: Mutex<()>,
+    /// Wakes the writer.
     wake: Condvar,
 }
 
 impl Shared {
     pub fn new(disk: Arc<dyn Disk>, options: Options, memory: Memory) -> Shared {
-        let (snapshot_bytes, syncs) = (AtomicU64::new(0), Timings::new(&["sync"]));
-        let (memory, creating, wake) = (Mutex::new(memory), Mutex::new(()), Condvar::new());
-        Shared { disk, options, memory, snapshot_bytes, syncs, creating, wake }
+        Shared {
+            disk,
+            options,
+            memory: Mutex::new(memory),
+            snapshot_bytes: AtomicU64::new(0),
+            syncs: Timings::new(&["sync"]),
+            creating: Mutex::new(()),
+            wake: Condvar::new(),
+        }
     }
 
-    /// Change the state and queue jobs in one step. If the log has failed, only calls `done`.
+    /// Run `change`, which changes the state and queues jobs, and queue `done` behind these jobs, all in one step. If
+    /// the log has failed or `change` returns an error, `done` is called at once with the error.
     pub fn submit(&self, done: Done, change: impl FnOnce(&mut Memory) -> Result<(), StorageError>) {
         let mut memory = self.memory.lock();
         let changed = match &memory.failed {
@@ -283,65 +323,79 @@ impl Shared {
         }
     }
 
+    /// Wake the writer.
     pub fn wake(&self) {
         self.wake.notify_one();
     }
 
+    /// Tell the writer to end when it has written everything that is queued.
     pub fn close(&self) {
         self.memory.lock().closing = true;
         self.wake.notify_one();
     }
 
-    /// Block until there is work. `unmarked`: the last sync went further than any record on disk reports.
-    pub fn next_work(&self, unmarked: bool) -> Work {
+    /// Block until the writer has work. `has_unproven_sync`: the last sync went further than any record on disk says.
+    pub fn next_work(&self, has_unproven_sync: bool) -> Work {
         let mut memory = self.memory.lock();
         let mut mark_at = None;
         loop {
             if !memory.queue.is_empty() {
-                return Work::Batch(memory.take());
+                return Work::Batch(memory.take_batch());
             }
             if memory.closing {
                 return Work::Close(memory.committed);
             }
-            if !unmarked && !memory.unmarked {
+
+            let needs_mark = has_unproven_sync || memory.is_committed_changed;
+            if !needs_mark {
                 memory.is_writer_idle = true;
                 self.wake.wait(&mut memory);
                 memory.is_writer_idle = false;
                 continue;
             }
-            let at = *mark_at.get_or_insert_with(|| Instant::now() + MARK_DELAY);
-            if self.wake.wait_until(&mut memory, at).timed_out() && memory.queue.is_empty() && !memory.closing {
-                memory.unmarked = false;
+
+            // Delay the mark, because a batch that arrives meanwhile records the same.
+            let deadline = *mark_at.get_or_insert_with(|| Instant::now() + MARK_DELAY);
+            let is_due = self.wake.wait_until(&mut memory, deadline).timed_out();
+            let has_other_work = !memory.queue.is_empty() || memory.closing;
+            if is_due && !has_other_work {
+                memory.is_committed_changed = false;
                 return Work::Mark(memory.committed);
             }
         }
     }
 
     /// Like [`next_work`](Self::next_work) without waiting, for a log that its owner pumps.
-    pub fn poll_work(&self, unmarked: bool) -> Option<Work> {
+    pub fn poll_work(&self, has_unproven_sync: bool) -> Option<Work> {
         let mut memory = self.memory.lock();
         if !memory.queue.is_empty() {
-            return Some(Work::Batch(memory.take()));
+            return Some(Work::Batch(memory.take_batch()));
         }
-        if !unmarked && !memory.unmarked {
+        let needs_mark = has_unproven_sync || memory.is_committed_changed;
+        if !needs_mark {
             return None;
         }
-        memory.unmarked = false;
+        memory.is_committed_changed = false;
         Some(Work::Mark(memory.committed))
     }
 
-    /// An error if a record of this size does not fit in an empty segment.
+    /// An error if a record whose command and body have these lengths does not fit in an empty segment. `what` names
+    /// the record in the error.
     pub fn check_size(&self, what: &str, command: usize, body: usize) -> Result<(), StorageError> {
-        let parts = u32::try_from(command).ok().zip(u32::try_from(body).ok());
-        let fits = parts.is_some_and(|(command, body)| {
-            let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes: command, body_bytes: body };
-            position.end() + 4 * (HEADER_BYTES + ROW_BYTES) as u64 <= self.options.segment_bytes
-        });
-        if fits {
+        if self.fits_in_segment(command, body) {
             Ok(())
         } else {
             Err(self.invalid_call(format!("{what} of {command} + {body} bytes does not fit in a segment")))
         }
+    }
+
+    fn fits_in_segment(&self, command_bytes: usize, body_bytes: usize) -> bool {
+        let Ok(command_bytes) = u32::try_from(command_bytes) else { return false };
+        let Ok(body_bytes) = u32::try_from(body_bytes) else { return false };
+        // The State record precedes the record. The margin leaves space for the Seal record and the trailer.
+        let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes, body_bytes };
+        let margin = 4 * (HEADER_BYTES + ROW_BYTES) as u64;
+        position.end() + margin <= self.options.segment_bytes
     }
 
     /// The error for an invalid call. The log stays usable.

@@ -1,4 +1,8 @@
-//! The state that the control records of a segment describe: votes, marks, truncations and purges.
+//! Rebuilds the vote, the committed point, the purge point and the last entry from the records of one segment.
+//!
+//! The first record of a segment holds all four values, and later records update them. For example, a State record with
+//! the last entry 40, the entries 41 and 42, and a truncation after 41 give the last entry 41. So the older segments are
+//! not needed for these values.
 
 use bytes::Bytes;
 
@@ -6,33 +10,35 @@ use super::super::entry::EntryId;
 use super::super::error::StorageError;
 use super::super::segment::Segment;
 use crate::segment::format::{RecordKind, RecordedState, decode_id};
-use crate::segment::scan::{ScannedRecord, command};
+use crate::segment::scan::{ScannedRecord, read_command};
 
 /// The state after these records, which begin with the State record of the segment.
 pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<RecordedState, StorageError> {
     let mut recorded = RecordedState::default();
     for record in records {
-        let applied = match record.header.kind {
-            RecordKind::Import | RecordKind::Seal => Some(()),
-            // Its index is higher than that of the last entry only if the entry itself was lost.
-            RecordKind::Repair => {
-                recorded.last = later(Some(record.header.id), recorded.last);
-                Some(())
+        match record.header.kind {
+            RecordKind::Import | RecordKind::Seal => {}
+            RecordKind::Entry => recorded.last = Some(record.header.id),
+            // A repair is beyond the last entry only if the original record of its entry was lost.
+            RecordKind::Repair => recorded.last = later(Some(record.header.id), recorded.last),
+            kind => {
+                let command = read_command(segment, record)?;
+                let applied = match command {
+                    Some(command) => apply(&mut recorded, kind, command),
+                    None => None,
+                };
+                // A damaged mark can be skipped, because the previous mark is still true.
+                if applied.is_none() && kind != RecordKind::Mark {
+                    let at = record.position.command_at();
+                    return Err(segment.damaged(at, None, "checksum mismatch in a control record"));
+                }
             }
-            RecordKind::Entry => {
-                recorded.last = Some(record.header.id);
-                Some(())
-            }
-            kind => command(segment, record)?.and_then(|bytes| apply(&mut recorded, kind, bytes)),
-        };
-        // Without a damaged mark, the previous one is still valid.
-        if applied.is_none() && record.header.kind != RecordKind::Mark {
-            return Err(segment.damaged(record.position.command_at(), None, "checksum mismatch in a control record"));
         }
     }
     Ok(recorded)
 }
 
+/// Update the state with the command of a record. `None`: the command cannot be decoded.
 fn apply(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Option<()> {
     match kind {
         RecordKind::State => *recorded = RecordedState::decode(&bytes)?,

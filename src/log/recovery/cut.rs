@@ -1,4 +1,8 @@
-//! Writes to the last segment during recovery: cuts off torn writes, and rewrites what is not proven durable.
+//! The writes that recovery makes to the last segment, before the log appends to it again.
+//!
+//! [`tail`](super::tail) decides which of them are needed. For example, a power failure has kept entry 43 but only half
+//! of entry 42. [`cut`] copies both to a file `torn-*` and overwrites them with zeros. Otherwise entry 43 could appear
+//! again behind a new entry 42. Each function syncs what it writes.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -22,6 +26,7 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     let name = format!("torn-{}-{at}", segment.header.sequence);
     let bytes = segment.read_around(at, end, &mut BTreeSet::new())?;
     keep_copy(disk, &name, &bytes)?;
+
     write_zeros(segment, at, end)?;
     scan.records.retain(|record| record.position.end() <= at);
     scan.end = at;
@@ -39,8 +44,8 @@ pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Write zeros to the unreadable pieces from `end` on. Whole pieces, because a partial write would have to read the
-/// rest.
+/// Write zeros to the unreadable pieces from `end` on, so that the log can append there. Whole pieces are written,
+/// because for a partial write the kernel would have to read the rest of the piece.
 pub fn zero_unreadable(segment: &Segment, scan: &Scan, end: u64) -> Result<(), StorageError> {
     for at in scan.unreadable.range(end..) {
         tracing::warn!(file = segment.path, offset = at, "the disk cannot read here; no acknowledged data is lost");
@@ -49,7 +54,7 @@ pub fn zero_unreadable(segment: &Segment, scan: &Scan, end: u64) -> Result<(), S
     Ok(())
 }
 
-/// Read `from..to`, write it again and sync it.
+/// Read `from..to`, write it again and sync it. A sync alone would skip pages that a failed sync has marked clean.
 pub fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError> {
     let mut at = from;
     while at < to {
@@ -61,6 +66,7 @@ pub fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
     if from < to { segment.file.sync_data().map_err(|e| segment.io("sync", e)) } else { Ok(()) }
 }
 
+/// Overwrite `from..to` with zeros, and sync the segment.
 fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError> {
     let zeros = vec![0; (to - from).min(WRITE_BYTES) as usize];
     let mut at = from;
@@ -77,29 +83,37 @@ fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
 /// Keep a copy of a torn write for inspection, and remove the oldest copies. On a full disk no copy is kept, because
 /// its bytes were never acknowledged and the node must still start.
 fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
-    let copied = retry_when_full(&|| delete_spare_of(disk), || {
-        let copy = disk.create(name)?;
-        copy.write_at(0, &mut [IoSlice::new(bytes)])?;
-        copy.sync_data()
-    });
+    let copied = retry_when_full(&|| delete_spare_of(disk), || write_copy(disk, name, bytes));
     match copied {
         Err(error) if is_full(&error) => {
             tracing::warn!(file = disk.path_of(name), "the disk is full; no copy of the torn write is kept");
-            // It may not exist.
+            // Remove a partial copy, if there is one.
             let _ = disk.remove(name);
         }
         other => other.map_err(|e| disk.io_error("write", name, e))?,
     }
-    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
-    let mut copies: Vec<_> = names.iter().filter_map(|name| Some((torn_position(name)?, name))).collect();
-    copies.sort_unstable();
-    for (_, older) in &copies[..copies.len().saturating_sub(TORN_COPIES_MAX)] {
-        disk.remove(older).map_err(|e| disk.io_error("remove", older, e))?;
-    }
+    remove_oldest_copies(disk)?;
     disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", name, e))
 }
 
-/// Segment and offset in the name of a copy; `None` for other files.
+fn write_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+    let copy = disk.create(name)?;
+    copy.write_at(0, &mut [IoSlice::new(bytes)])?;
+    copy.sync_data()
+}
+
+fn remove_oldest_copies(disk: &dyn Disk) -> Result<(), StorageError> {
+    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
+    let mut copies: Vec<_> = names.iter().filter_map(|name| Some((torn_position(name)?, name))).collect();
+    copies.sort_unstable();
+    let surplus = copies.len().saturating_sub(TORN_COPIES_MAX);
+    for (_, name) in &copies[..surplus] {
+        disk.remove(name).map_err(|e| disk.io_error("remove", name, e))?;
+    }
+    Ok(())
+}
+
+/// The sequence of the segment and the offset in the name of a copy of a torn write; `None` for other files.
 pub fn torn_position(name: &str) -> Option<(u32, u64)> {
     let (segment, offset) = name.strip_prefix("torn-")?.split_once('-')?;
     Some((segment.parse().ok()?, offset.parse().ok()?))

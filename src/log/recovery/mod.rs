@@ -1,15 +1,21 @@
 //! Recovery: opens a log, also after a crash, and separates torn writes from corruption.
 //!
-//! All segments but the last were completely durable before the next one got its name. Their Seal records list what
-//! they hold, so recovery does not read their bodies. In the last segment it reads the headers of all records. They
-//! also prove up to which position the segment was durable.
+//! A record with a wrong checksum can mean two things. A power failure may have interrupted its write: such a *torn
+//! write* was never acknowledged, and can be dropped. Or the disk has damaged the record later: that is *corruption* of
+//! data that the node has promised to keep. For example, entry 42 does not verify. If a later record says that the
+//! segment was synced beyond entry 42, it is corruption. Otherwise it is a torn write.
 //!
-//! * After that position, a record that does not verify is a torn write, which was never acknowledged. Recovery cuts it
-//!   off, keeps a copy, and logs a warning.
-//! * Before it, damage is corruption of acknowledged data, and nothing is cut off. Missing entries must be covered by a
-//!   valid metadata snapshot, or other nodes must supply them. In both cases, no vote, truncation or purge may be lost
-//!   with them, and a later entry must show how many are missing. At the end of the log there is no later entry: there,
-//!   other nodes must have committed entries that fill the damaged range exactly.
+//! All segments but the last were completely durable before the next one got its name. Their Seal records list what
+//! they hold, so recovery does not read their bodies. In the last segment it reads the headers of all records. These
+//! also prove up to which offset the segment was durable.
+//!
+//! * After that offset, a record that does not verify is a torn write. Recovery cuts it off, keeps a copy, and logs a
+//!   warning.
+//! * Before that offset, damage is corruption, and nothing is cut off. The node starts only if all of these hold:
+//!   * A valid Raft snapshot covers the missing entries, or other nodes supply them.
+//!   * No vote, truncation or purge is lost with them.
+//!   * A later entry shows how many entries are missing. At the end of the log there is no later entry: there, other
+//!     nodes must have committed entries that fill the damaged range exactly.
 //!
 //! Data that the disk cannot read counts as damaged. There is one difference: if the log ends in an unreadable part,
 //! nothing is cut off and the node does not start. That part may have held the last acknowledged records together with
@@ -58,8 +64,8 @@ pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Resu
     disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", "", e))?;
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     remove_unfinished(disk, &names)?;
-    let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
-    sequences.sort_unstable();
+
+    let sequences = sorted_sequences(&names);
     let (mut memory, tail) = match sequences.split_last() {
         None => create(disk, options, &names)?,
         Some((last, sealed)) => reopen(disk, options, sealed, *last, fetch)?,
@@ -69,6 +75,14 @@ pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Resu
     Ok((memory, tail))
 }
 
+/// The sequence numbers of the segments among these files, oldest first.
+fn sorted_sequences(names: &[String]) -> Vec<u32> {
+    let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
+    sequences.sort_unstable();
+    sequences
+}
+
+/// Remove the temporary files of segments, spares and snapshots that the previous process did not finish.
 fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), StorageError> {
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {
         disk.remove(name).map_err(|e| disk.io_error("remove", name, e))?;
@@ -88,22 +102,28 @@ fn usable_spares(disk: &dyn Disk, options: &Options) -> Result<Vec<String>, Stor
 }
 
 fn is_usable_spare(disk: &dyn Disk, name: &str, options: &Options) -> bool {
-    let bytes = disk.open(name).and_then(|file| Ok((file.length()?, file.allocated()?)));
-    bytes.is_ok_and(|(length, allocated)| length == options.segment_bytes && allocated >= length)
+    let Ok(file) = disk.open(name) else { return false };
+    let Ok(length) = file.length() else { return false };
+    let Ok(allocated) = file.allocated() else { return false };
+    length == options.segment_bytes && allocated >= length
 }
 
+/// Create an empty log in a directory without segments.
 fn create(disk: &dyn Disk, options: &Options, names: &[String]) -> Result<(Memory, Tail), StorageError> {
     if let Some(snapshot) = names.iter().find(|name| is_snapshot(name)) {
         let what = "there is a snapshot, but no segment of the log".into();
         return Err(StorageError::Damaged { file: disk.path_of(snapshot), offset: 0, index: None, what });
     }
+
+    let sequence = 1;
     let recorded = RecordedState::default();
-    let (segment, end) = create_segment(disk, options, None, 1, &recorded)?;
-    let memory = Memory::new(Index::default(), BTreeMap::from([(1, segment.clone())]), 1, options);
-    let tail = Tail { segment, end, marked: end, controls: 1, rows: Vec::new(), recorded };
-    Ok((memory, tail))
+    let (segment, end) = create_segment(disk, options, None, sequence, &recorded)?;
+    let segments = BTreeMap::from([(sequence, segment.clone())]);
+    let memory = Memory::new(Index::default(), segments, sequence, options);
+    Ok((memory, Tail::of_new_segment(segment, end, recorded)))
 }
 
+/// Open an existing log. `sealed` and `last` are the sequence numbers of its segments.
 fn reopen(
     disk: &dyn Disk,
     options: &Options,
@@ -116,21 +136,32 @@ fn reopen(
     for sequence in sealed {
         let segment = open_segment(disk, *sequence)?;
         let rows = sealed_rows(&segment, &mut replay)?;
-        rows.iter().for_each(|row| segment.bounds.add(row));
+        for row in &rows {
+            segment.bounds.add(row);
+        }
         replay.apply(&rows);
         segment.release();
         segments.insert(*sequence, segment);
     }
-    let (mut tail, mut fetched) = open_tail(disk, open_segment(disk, last)?, &mut replay, fetch)?;
+
+    let last_segment = open_segment(disk, last)?;
+    let (mut tail, mut fetched) = open_tail(disk, last_segment, &mut replay, fetch)?;
     segments.insert(last, tail.segment.clone());
+
+    // Each entry that is still missing must come from another node, or be covered by a snapshot.
     fetched.extend(replay.fetch_missing(disk, &tail.recorded, fetch)?);
-    let (index, moved_purge) = replay.into_index(disk, &mut tail.recorded)?;
+    let (index, new_purge_point) = replay.into_index(disk, &mut tail.recorded)?;
+
+    // The fetched entries and a new purge point become the first jobs of the writer.
     let mut memory = Memory::new(index, segments, last, options);
-    fetched.into_iter().for_each(|entry| memory.repair(entry));
+    for entry in fetched {
+        memory.repair(entry);
+    }
     memory.vote = tail.recorded.vote.clone();
     memory.committed = tail.recorded.committed;
+    // The method limits the recorded committed point to the last entry of the log.
     memory.committed = memory.committed();
-    if let Some(upto) = moved_purge {
+    if let Some(upto) = new_purge_point {
         memory.push(Job::Purge { upto });
     }
     Ok((memory, tail))
@@ -153,6 +184,7 @@ fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRo
     if let Some(rows) = read_seal(segment)? {
         return Ok(rows);
     }
+
     tracing::warn!(
         file = segment.path,
         "the Seal record of this segment is damaged; reading the record headers instead"

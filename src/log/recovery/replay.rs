@@ -1,4 +1,11 @@
 //! Rebuilds the index from the records of all segments, and fills in entries that are missing because of damage.
+//!
+//! Recovery passes the rows of each segment to [`Replay::apply`], oldest first. Later records override earlier ones: a
+//! truncation removes entries, and a repair replaces the position of an entry.
+//!
+//! The resulting log must have no holes between the purge point and the last entry. For example, the header of entry 42
+//! is damaged, so the replay finds only 41 and 43. If a snapshot covers entry 42, the purge point moves up to that
+//! snapshot. Otherwise entry 42 is fetched from another node. If neither is possible, the log does not open.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -22,14 +29,25 @@ struct LocatedEntry {
     position: Position,
 }
 
-/// What the records say so far.
+/// The entries and bodies according to the records that were applied so far.
 #[derive(Default)]
 pub struct Replay {
+    /// By log index. Includes purged entries, whose bodies may still be live.
     entries: BTreeMap<u64, LocatedEntry>,
+    /// The newest import of each log index.
     imports: BTreeMap<u64, Position>,
+    /// The records that later records have truncated or replaced.
     dead: Vec<Position>,
     /// The first damage, which is reported if no snapshot covers it.
     damage: Option<StorageError>,
+}
+
+/// The usable part of a damaged log.
+pub struct SalvagedIndex {
+    pub index: Index,
+    pub recorded: RecordedState,
+    /// From the first missing entry to the last entry that was found after it. `None`: no entry follows a missing one.
+    pub unusable: Option<RangeInclusive<u64>>,
 }
 
 impl Replay {
@@ -37,9 +55,10 @@ impl Replay {
     /// them.
     pub fn note_gaps(&mut self, segment: &Segment, scan: &Scan, count: usize) -> Result<(), StorageError> {
         for gap in &scan.gaps[..count] {
-            let before = gap.records_before.checked_sub(1).map_or(0, |i| scan.records[i].header.controls);
+            let record_before = scan.records[..gap.records_before].last();
+            let controls_before_gap = record_before.map_or(0, |record| record.header.controls);
             let error = gap_damage(segment, scan, gap);
-            if before != gap.controls_before_next {
+            if controls_before_gap != gap.controls_before_next {
                 return Err(error);
             }
             self.damage.get_or_insert(error);
@@ -56,26 +75,35 @@ impl Replay {
                     self.entries.insert(row.id.index, LocatedEntry { id: row.id, position: row.position });
                 }
                 RecordKind::Repair => self.repair(row),
-                RecordKind::Import => self.dead.extend(self.imports.insert(row.id.index, row.position)),
+                RecordKind::Import => {
+                    if let Some(replaced) = self.imports.insert(row.id.index, row.position) {
+                        self.dead.push(replaced);
+                    }
+                }
+                // A truncation names the last entry that it keeps. If it keeps none, the sum wraps to 0.
                 RecordKind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
                 _ => {}
             }
         }
     }
 
-    /// The copy replaces the damaged record of the entry, which the scan may not have found.
+    /// Apply a repair: its copy replaces the damaged record of the entry, which the scan may not have found.
     fn repair(&mut self, row: &SealRow) {
         let entry = self.entries.entry(row.id.index).or_insert(LocatedEntry { id: row.id, position: row.position });
-        match entry.id == row.id {
-            true if entry.position == row.position => {}
-            true => self.dead.push(std::mem::replace(&mut entry.position, row.position)),
-            false => self.dead.push(row.position),
+        if entry.id != row.id {
+            // The log holds another entry at this index, so the copy is of no use.
+            self.dead.push(row.position);
+        } else if entry.position != row.position {
+            let damaged = std::mem::replace(&mut entry.position, row.position);
+            self.dead.push(damaged);
         }
     }
 
+    /// Remove the entries from `index` on.
     fn truncate(&mut self, index: u64) {
         if self.entries.last_key_value().is_some_and(|(last, _)| *last >= index) {
-            self.dead.extend(self.entries.split_off(&index).into_values().map(|entry| entry.position));
+            let removed = self.entries.split_off(&index);
+            self.dead.extend(removed.into_values().map(|entry| entry.position));
         }
     }
 
@@ -88,28 +116,31 @@ impl Replay {
     ) -> Result<Vec<Entry>, StorageError> {
         let mut missing = self.missing(recorded);
         if !missing.is_empty() {
-            let covered = newest_snapshot(disk)?.map_or(0, |last| last.index + 1);
-            missing.retain(|range| range.end > covered);
+            let first_uncovered = newest_snapshot(disk)?.map_or(0, |last| last.index + 1);
+            missing.retain(|range| range.end > first_uncovered);
         }
+
         let mut added = Vec::new();
         for range in missing {
-            // With the neighbours on both sides, for comparison.
+            // Fetch the neighbours on both sides too, to compare them with this log.
             let fetched = fetch(range.start.saturating_sub(1)..range.end + 1);
             let matching = self.matching(&range, fetched);
-            matching.iter().for_each(|entry| self.add_fetched(entry));
+            for entry in &matching {
+                self.add_fetched(entry);
+            }
             added.extend(matching);
         }
         Ok(added)
     }
 
-    /// Add an entry that is not written here yet.
+    /// Add an entry from another node, which is not written here yet.
     pub fn add_fetched(&mut self, entry: &Entry) {
         tracing::warn!(index = entry.id.index, "the record of an entry is damaged; fetched a copy from another node");
         self.entries.insert(entry.id.index, LocatedEntry { id: entry.id, position: Position::unwritten(entry) });
     }
 
-    /// The fetched entries in this range. None if an entry beside the range differs from the one here, because then the
-    /// two logs may differ in the range too.
+    /// The fetched entries in this range. Empty if a fetched entry beside the range differs from the entry in this log,
+    /// because then the two logs may differ in the range too.
     fn matching(&self, range: &Range<u64>, fetched: Vec<Entry>) -> Vec<Entry> {
         let differs = |entry: &Entry| self.entries.get(&entry.id.index).is_some_and(|known| known.id != entry.id);
         if fetched.iter().any(differs) {
@@ -128,7 +159,9 @@ impl Replay {
         let mut expected = recorded.purged.map_or(0, |purged| purged.index + 1);
         let next = recorded.last.map_or(0, |last| last.index + 1).max(expected);
         let mut missing = Vec::new();
-        for index in self.entries.range(expected..next).map(|(index, _)| *index).chain([next]) {
+        // With `next` as a sentinel, entries that are missing at the end are found too.
+        let present = self.entries.range(expected..next).map(|(index, _)| *index);
+        for index in present.chain([next]) {
             if expected < index {
                 missing.push(expected..index);
             }
@@ -137,38 +170,41 @@ impl Replay {
         missing
     }
 
-    /// Build the index. If entries are missing, the purge point moves up to the snapshot that covers them, and is
-    /// returned too.
+    /// Build the index. If entries are missing, the purge point in `recorded` moves up to the snapshot that covers them,
+    /// and this new purge point is returned too.
     pub fn into_index(
         self,
         disk: &dyn Disk,
         recorded: &mut RecordedState,
     ) -> Result<(Index, Option<EntryId>), StorageError> {
-        let moved = match self.missing(recorded).last() {
+        let new_purge_point = match self.missing(recorded).last() {
             None => None,
             Some(range) => Some(self.covering_snapshot(disk, range.end - 1)?),
         };
-        if moved.is_some() {
-            recorded.purged = moved;
-            recorded.last = later(recorded.last, moved);
+        if new_purge_point.is_some() {
+            recorded.purged = new_purge_point;
+            recorded.last = later(recorded.last, new_purge_point);
         }
-        Ok((self.build(recorded), moved))
+        Ok((self.build(recorded), new_purge_point))
     }
 
-    /// Build the index of the entries that follow this snapshot without a gap. Also returns the range of the others.
-    pub fn into_salvaged_index(self, snapshot: Option<EntryId>) -> (Index, RecordedState, Option<RangeInclusive<u64>>) {
+    /// Build the index of the entries that follow a snapshot without a gap. `snapshot` is the last entry that it covers.
+    pub fn into_salvaged_index(self, snapshot: Option<EntryId>) -> SalvagedIndex {
         let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
-        let contradicts = |last: EntryId| self.entries.get(&last.index).is_some_and(|entry| entry.id != last);
-        if snapshot.is_some_and(contradicts) {
-            return (self.build(&recorded), recorded, None);
+
+        // If the log has another entry at the snapshot's index, its later entries do not continue the snapshot.
+        let differs_in_log = |last: EntryId| self.entries.get(&last.index).is_some_and(|entry| entry.id != last);
+        if snapshot.is_some_and(differs_in_log) {
+            return SalvagedIndex { index: self.build(&recorded), recorded, unusable: None };
         }
+
         let mut next = snapshot.map_or(0, |last| last.index + 1);
         while let Some(entry) = self.entries.get(&next) {
             recorded.last = Some(entry.id);
             next += 1;
         }
         let unusable = self.entries.range(next..).next_back().map(|(last, _)| next..=*last);
-        (self.build(&recorded), recorded, unusable)
+        SalvagedIndex { index: self.build(&recorded), recorded, unusable }
     }
 
     /// The last entry of a snapshot that covers the missing entry `index`; an error if there is none.
@@ -179,6 +215,7 @@ impl Replay {
             tracing::warn!(index, snapshot = last.index, damage, "dropped damaged entries that a snapshot covers");
             return Ok(last);
         }
+
         match damage.map(StorageError::again) {
             Some(StorageError::Damaged { file, offset, index: known, what }) => {
                 Err(StorageError::Damaged { file, offset, index: known.or(Some(index)), what })
@@ -190,6 +227,7 @@ impl Replay {
         }
     }
 
+    /// Build the index for the purge point and the last entry in `recorded`. Purged entries keep only their bodies.
     fn build(self, recorded: &RecordedState) -> Index {
         let mut index = Index::default();
         let first = recorded.purged.map_or(0, |purged| purged.index + 1);
@@ -197,18 +235,19 @@ impl Replay {
         if let Some(purged) = recorded.purged {
             index.purge(purged);
         }
-        for (at, LocatedEntry { id, position }) in self.entries {
-            match at {
-                _ if at < first && position.body_bytes > 0 => {
-                    index.set_body(at, BodyPosition { kind: RecordKind::Entry, position })
-                }
-                _ if at >= first && at < next => index.push(id, position),
-                _ => {}
+
+        for (log_index, LocatedEntry { id, position }) in self.entries {
+            if (first..next).contains(&log_index) {
+                index.push(id, position);
+            } else if log_index < first && position.body_bytes > 0 {
+                index.set_body(log_index, BodyPosition { kind: RecordKind::Entry, position });
             }
         }
+
+        // The imports come last: each replaces the purged body with its index, and adds that body to `dead`.
         index.dead = self.dead;
-        for (at, position) in self.imports {
-            index.set_body(at, BodyPosition { kind: RecordKind::Import, position });
+        for (log_index, position) in self.imports {
+            index.set_body(log_index, BodyPosition { kind: RecordKind::Import, position });
         }
         index
     }

@@ -1,63 +1,91 @@
 //! Opens a log that recovery refuses, with all that can still be read. Acknowledged entries may be missing, so no node
 //! may run on the result.
+//!
+//! For example, the newest intact snapshot ends at entry 40, and entry 45 is lost. The salvaged log then holds the
+//! entries 41 to 44, and all bodies up to there that can be found. The later entries are reported as unusable.
+//!
+//! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), so the writes here change no file.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
-use super::open_segment;
-use super::replay::Replay;
+use super::replay::{Replay, SalvagedIndex};
+use super::{open_segment, sorted_sequences};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::memory::queue::Memory;
 use crate::options::Options;
 use crate::segment::format::{HEADER_BYTES, SegmentHeader};
 use crate::segment::seal::readable_rows;
-use crate::segment::{segment_name, segment_sequence};
+use crate::segment::{Segment, segment_name};
 use crate::snapshots::file::newest_snapshot;
 use crate::writer::Tail;
 use crate::writer::create::create_segment;
 
-/// The log continues the newest intact snapshot, and ends before the first missing entry. `damage` gets what is lost.
+/// Open the log with the entries from the newest intact snapshot up to the first missing entry. An error for each loss
+/// is added to `damage`.
 pub fn salvage(
     disk: &dyn Disk,
     options: &Options,
     damage: &mut Vec<StorageError>,
 ) -> Result<(Memory, Tail), StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
-    let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
-    sequences.sort_unstable();
-    let (mut replay, mut segments) = (Replay::default(), BTreeMap::new());
+    let sequences = sorted_sequences(&names);
+    let mut replay = Replay::default();
+    let mut segments = BTreeMap::new();
     for sequence in &sequences {
-        let opened = open_segment(disk, *sequence).or_else(|error| {
-            damage.push(error);
-            fill_up(disk, *sequence).map_err(|e| disk.io_error("read", &segment_name(*sequence), e))?;
-            open_segment(disk, *sequence)
-        });
-        match opened.and_then(|segment| Ok((readable_rows(&segment)?, segment))) {
-            Ok((rows, segment)) => {
-                replay.apply(&rows);
+        match salvage_segment(disk, *sequence, &mut replay, damage) {
+            Ok(segment) => {
                 segments.insert(*sequence, segment);
             }
             Err(error) => damage.push(error),
         }
     }
+    // A segment that cannot be opened has failed twice, usually with the same error.
     damage.dedup_by_key(|error| error.to_string());
-    let (index, recorded, unusable) = replay.into_salvaged_index(newest_snapshot(disk)?);
+
+    let SalvagedIndex { index, recorded, unusable } = replay.into_salvaged_index(newest_snapshot(disk)?);
     if let Some(unusable) = unusable {
         let what = format!("this entry is missing, so the later ones up to {} cannot be used", unusable.end());
         damage.push(StorageError::Damaged { file: disk.path_of(""), offset: 0, index: Some(*unusable.start()), what });
     }
-    // Every log has a segment for appending.
+
+    // Every log needs an active segment, even if nothing is appended.
     let sequence = sequences.last().map_or(1, |last| last.saturating_add(1));
     let (segment, end) = create_segment(disk, options, None, sequence, &recorded)?;
     segments.insert(sequence, segment.clone());
-    let tail = Tail { segment, end, marked: end, controls: 1, rows: Vec::new(), recorded };
+    let tail = Tail::of_new_segment(segment, end, recorded);
     Ok((Memory::new(index, segments, sequence, options), tail))
 }
 
-/// Give a truncated segment its length again. The checksums of its records tell what is left.
-fn fill_up(disk: &dyn Disk, sequence: u32) -> io::Result<()> {
-    let (file, mut header) = (disk.open(&segment_name(sequence))?, [0; HEADER_BYTES]);
-    file.read_at(0, &mut header)?;
-    SegmentHeader::decode(&header).map_or(Ok(()), |header| file.preallocate(header.bytes))
+/// Open a segment and replay its readable records. If it does not open, add the error to `damage`, and try again in
+/// case the file was only truncated.
+fn salvage_segment(
+    disk: &dyn Disk,
+    sequence: u32,
+    replay: &mut Replay,
+    damage: &mut Vec<StorageError>,
+) -> Result<Arc<Segment>, StorageError> {
+    let segment = match open_segment(disk, sequence) {
+        Ok(segment) => segment,
+        Err(error) => {
+            damage.push(error);
+            restore_length(disk, sequence).map_err(|e| disk.io_error("read", &segment_name(sequence), e))?;
+            open_segment(disk, sequence)?
+        }
+    };
+    replay.apply(&readable_rows(&segment)?);
+    Ok(segment)
+}
+
+/// Extend a truncated segment with zeros to the length in its header. The checksums of its records tell what is left.
+fn restore_length(disk: &dyn Disk, sequence: u32) -> io::Result<()> {
+    let file = disk.open(&segment_name(sequence))?;
+    let mut bytes = [0; HEADER_BYTES];
+    file.read_at(0, &mut bytes)?;
+    match SegmentHeader::decode(&bytes) {
+        Ok(header) => file.preallocate(header.bytes),
+        Err(_) => Ok(()),
+    }
 }

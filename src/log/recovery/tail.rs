@@ -1,13 +1,26 @@
-//! The last segment: separates torn writes from corruption, cuts off the former, and makes the rest durable.
+//! Recovers the last segment: separates torn writes from corruption, cuts off torn writes, and makes the rest durable.
 //!
-//! Everything before the *proven* position was durable according to the records of the segment. Damage before it is
-//! corruption, damage after it is a torn write.
+//! Each record says how far the segment was synced when the record was written. The largest of these offsets is the
+//! *proven* offset. Damage before it is corruption, and damage after it is a torn write. A range whose record headers
+//! are damaged is a [`Gap`]. For example:
+//!
+//! ```text
+//! entry 41 │ gap │ entry 43 │ entry 44 │ entry 45 with a wrong body │ entry 46
+//!                           ▲ proven
+//! ```
+//!
+//! The gap is corruption: entry 42 was acknowledged, so a snapshot or another node must replace it. Entry 45 is a torn
+//! write, and is cut off together with entry 46. Entry 44 is intact, but may exist only in the page cache, so it is
+//! written again and synced.
+//!
+//! The segment is written only after its gaps and its end have been checked, so that a cut never removes a record that
+//! is known to be acknowledged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::super::disk::Disk;
-use super::super::entry::{Body, Entry};
+use super::super::entry::{Body, Entry, EntryId};
 use super::super::error::StorageError;
 use super::super::segment::{PIECE_BYTES, Segment};
 use super::super::space::{allocate, delete_spare_of, retry_when_full};
@@ -31,7 +44,10 @@ pub fn open_tail(
     let Some(state) = scan.records.first().filter(|record| record.header.kind == RecordKind::State).copied() else {
         return Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable"));
     };
+    // The State record was synced before the segment got its name.
     let proven = scan.durable.max(state.position.end());
+
+    // Corruption: the first `corrupt_gaps` gaps.
     let corrupt_gaps = if bugs::is_enabled(Bug::TruncatedDamage) {
         0
     } else {
@@ -39,30 +55,52 @@ pub fn open_tail(
     };
     replay.note_gaps(&segment, &scan, corrupt_gaps)?;
     let fetched = fetch_lost_end(&segment, &scan, corrupt_gaps, fetch)?;
-    let torn = first_torn(&segment, &scan, proven, corrupt_gaps)?;
-    check_end_is_readable(&segment, &scan, torn)?;
-    zero_unreadable(&segment, &scan, torn.unwrap_or(scan.end))?;
-    match torn {
-        Some(at) => cut(disk, &segment, &mut scan, at)?,
-        None if scan.sealed => remove_seal(&segment, &mut scan)?,
-        None => {}
-    }
-    // If the data directory was copied, the file may have holes where nothing was written yet. They must not fail later
-    // writes.
-    retry_when_full(&|| delete_spare_of(disk), || allocate(&*segment.file, segment.header.bytes))
-        .map_err(|e| segment.io("allocate", e))?;
+
+    // Torn writes.
+    let torn_at = first_torn(&segment, &scan, proven, corrupt_gaps)?;
+    check_end_is_readable(&segment, &scan, torn_at)?;
+    prepare_for_appends(disk, &segment, &mut scan, torn_at)?;
     rewrite(&segment, proven, scan.end)?;
+
+    // The remaining records are durable now. The fetched entries follow them.
     let mut recorded = recorded_state(&segment, &scan.records)?;
     let rows = rows_of(&scan);
-    rows.iter().for_each(|row| segment.bounds.add(row));
+    for row in &rows {
+        segment.bounds.add(row);
+    }
     replay.apply(&rows);
     for entry in &fetched {
         replay.add_fetched(entry);
         recorded.last = Some(entry.id);
     }
+
+    // Records that were cut off or overwritten no longer count, and prove nothing.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
-    let marked = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
-    Ok((Tail { segment, end: scan.end, marked: marked.max(state.position.end()), controls, rows, recorded }, fetched))
+    let durable = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
+    let still_proven = durable.max(state.position.end());
+    Ok((Tail { segment, end: scan.end, proven: still_proven, controls, rows, recorded }, fetched))
+}
+
+/// Clear what follows the last valid record, and allocate the rest of the segment. `torn_at` is the start of the first
+/// torn write, if there is one.
+fn prepare_for_appends(
+    disk: &dyn Disk,
+    segment: &Segment,
+    scan: &mut Scan,
+    torn_at: Option<u64>,
+) -> Result<(), StorageError> {
+    zero_unreadable(segment, scan, torn_at.unwrap_or(scan.end))?;
+    match torn_at {
+        Some(at) => cut(disk, segment, scan, at)?,
+        // The process ended after it had sealed this segment, and before it had created the next one.
+        None if scan.sealed => remove_seal(segment, scan)?,
+        None => {}
+    }
+
+    // If the data directory was copied, the file may have holes where nothing was written yet. They must not fail later
+    // writes.
+    retry_when_full(&|| delete_spare_of(disk), || allocate(&*segment.file, segment.header.bytes))
+        .map_err(|e| segment.io("allocate", e))
 }
 
 /// Fetch the entries of corrupt gaps that no entry follows. A later entry would show how many are missing. Without one,
@@ -75,20 +113,27 @@ fn fetch_lost_end(
 ) -> Result<Vec<Entry>, StorageError> {
     let mut fetched = Vec::new();
     for gap in &scan.gaps[..corrupt_gaps] {
-        let (before, after) = scan.records.split_at(gap.records_before);
-        let last = recorded_state(segment, before)?.last.map(|last| last.index);
-        let is_later_entry = |record: &ScannedRecord| match record.header.kind {
-            RecordKind::Entry => true,
-            // A copy that an earlier recovery fetched.
-            RecordKind::Repair => Some(record.header.id.index) > last,
-            _ => false,
-        };
-        if !after.iter().any(is_later_entry) && !was_copy(segment, scan, gap)? {
-            let entries = fetch_gap(segment, scan, gap, fetch)?;
-            fetched.extend(entries.ok_or_else(|| gap_damage(segment, scan, gap))?);
+        if is_followed_by_entry(segment, scan, gap)? || held_only_a_copy(segment, scan, gap)? {
+            continue;
+        }
+        match fetch_gap(segment, scan, gap, fetch)? {
+            Some(entries) => fetched.extend(entries),
+            None => return Err(gap_damage(segment, scan, gap)),
         }
     }
     Ok(fetched)
+}
+
+/// Whether a record after the gap continues the log, and so shows how many entries the gap held.
+fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
+    let (before, after) = scan.records.split_at(gap.records_before);
+    let last_before = recorded_state(segment, before)?.last.map(|last| last.index);
+    Ok(after.iter().any(|record| match record.header.kind {
+        RecordKind::Entry => true,
+        // An earlier recovery has fetched this entry for the gap.
+        RecordKind::Repair => Some(record.header.id.index) > last_before,
+        _ => false,
+    }))
 }
 
 /// Fetch the entries of a gap at the end of the log. `None` if other nodes have no committed entries that fill the gap
@@ -100,67 +145,98 @@ fn fetch_gap(
     fetch: &FetchEntries,
 ) -> Result<Option<Vec<Entry>>, StorageError> {
     let (before, after) = scan.records.split_at(gap.records_before);
+    let Some(gap_end) = after.first().map(|record| record.position.offset) else { return Ok(None) };
+    // The fetched entries become the end of the log, which is wrong if a later record has moved that end.
     let moves_end = |record: &ScannedRecord| matches!(record.header.kind, RecordKind::Truncate | RecordKind::Purge);
-    let Some(end) = after.first().filter(|_| !after.iter().any(moves_end)).map(|record| record.position.offset) else {
+    if after.iter().any(moves_end) {
         return Ok(None);
-    };
+    }
+
     let recorded = recorded_state(segment, before)?;
     let committed = later(recorded.committed, recorded.purged).map(|id| id.index);
-    let (mut last, mut at, mut entries) = (recorded.last, gap.at as u32, Vec::new());
-    while at < end {
-        let next = last.map_or(0, |last| last.index + 1);
-        let fetched = fetch(next.saturating_sub(1)..next + 2);
-        // Both logs must be equal up to here.
-        let is_same_log = last.is_none_or(|last| match fetched.iter().find(|entry| entry.id.index == last.index) {
-            Some(neighbour) => neighbour.id == last,
-            None => Some(last.index) <= committed,
-        });
-        let is_next = |entry: &Entry| entry.id.index == next && matches!(entry.body, Body::Bytes(_));
-        let Some(entry) = fetched.into_iter().find(is_next).filter(|_| is_same_log) else { return Ok(None) };
+
+    // Lay the fetched entries out as the writer would have, until they reach the end of the gap.
+    let mut entries = Vec::new();
+    let mut last = recorded.last;
+    let mut at = gap.at as u32;
+    while at < gap_end {
+        let Some(entry) = fetch_successor(last, committed, fetch) else { return Ok(None) };
         let position = Position { segment: segment.header.sequence, offset: at, ..Position::unwritten(&entry) };
-        (last, at) = (Some(entry.id), position.end() as u32);
+        last = Some(entry.id);
+        at = position.end() as u32;
         entries.push(entry);
     }
-    Ok((at == end).then_some(entries))
+    Ok((at == gap_end).then_some(entries))
 }
 
-/// Whether a gap was a single import or repair of an earlier entry. Its damaged header counts as proof if four fields
-/// agree: the kind, the index, and the two lengths, which must fill the gap exactly.
-fn was_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
+/// Fetch the entry that follows `last`, with its body. `None` if other nodes do not supply it, or if their log may
+/// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
+fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
+    let next = last.map_or(0, |last| last.index + 1);
+    let fetched = fetch(next.saturating_sub(1)..next + 2);
+
+    if let Some(last) = last {
+        let is_same_log = match fetched.iter().find(|entry| entry.id.index == last.index) {
+            Some(theirs) => theirs.id == last,
+            // There is nothing to compare, but committed entries are the same on all nodes.
+            None => Some(last.index) <= committed,
+        };
+        if !is_same_log {
+            return None;
+        }
+    }
+    fetched.into_iter().find(|entry| entry.id.index == next && matches!(entry.body, Body::Bytes(_)))
+}
+
+/// Whether a gap held only one import or repair of an earlier entry, so that no new entry is lost. The damaged header
+/// counts as proof if four fields agree: the kind, the index, and the two lengths, which must fill the gap exactly.
+fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
+    // The header cannot be decoded, so its fields are read by their offsets in `segment::format`.
     let head = segment.read_around(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
+    let kind = head[8];
+    let index = get_u64(&head, 32);
     let position = Position {
         segment: segment.header.sequence,
         offset: gap.at as u32,
         command_bytes: get_u32(&head, 44),
         body_bytes: get_u32(&head, 48),
     };
-    let is_copy = [RecordKind::Import, RecordKind::Repair].iter().any(|kind| head[8] == *kind as u8);
-    let last = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == RecordKind::Entry);
-    let is_earlier_entry = last.is_some_and(|last| get_u64(&head, 32) <= last.header.id.index);
-    let next = scan.records.get(gap.records_before).map(|record| record.position.offset as u64);
-    Ok(is_copy && is_earlier_entry && next == Some(position.end()))
+
+    let is_copy = kind == RecordKind::Import as u8 || kind == RecordKind::Repair as u8;
+    let is_of_earlier_entry = scan.last_entry_before(gap).is_some_and(|last| index <= last.header.id.index);
+    let gap_end = scan.records.get(gap.records_before).map(|record| record.position.offset as u64);
+    let fills_gap = gap_end == Some(position.end());
+    Ok(is_copy && is_of_earlier_entry && fills_gap)
 }
 
-/// The start of the first torn write, if there is one.
+/// The start of the first torn write, if there is one: the first damaged header, command or body from `proven` on.
 fn first_torn(segment: &Segment, scan: &Scan, proven: u64, corrupt_gaps: usize) -> Result<Option<u64>, StorageError> {
-    let gap = scan.gaps.get(corrupt_gaps).map(|gap| gap.at).or(scan.torn.then_some(scan.end));
-    let unproven = scan.records.iter().filter(|record| record.position.offset as u64 >= proven);
-    for record in unproven.take_while(|record| gap.is_none_or(|gap| (record.position.offset as u64) < gap)) {
+    let torn_header_at = match scan.gaps.get(corrupt_gaps) {
+        Some(gap) => Some(gap.at),
+        None => scan.torn.then_some(scan.end),
+    };
+
+    // The scan has verified only headers. An earlier record may have a torn command or body.
+    for record in scan.records.iter().filter(|record| record.position.offset as u64 >= proven) {
+        let offset = record.position.offset as u64;
+        if torn_header_at.is_some_and(|at| offset >= at) {
+            break;
+        }
         if !is_intact(segment, record)? {
-            return Ok(Some(record.position.offset as u64));
+            return Ok(Some(offset));
         }
     }
-    Ok(gap)
+    Ok(torn_header_at)
 }
 
 /// An error if the log ends in a part that the disk cannot read, because that part may have held acknowledged records.
 /// Also if the cut would be within an unreadable piece, because the records before it in the same piece could not be
 /// kept.
-fn check_end_is_readable(segment: &Segment, scan: &Scan, torn: Option<u64>) -> Result<(), StorageError> {
-    let is_within_unreadable = |at: &u64| !at.is_multiple_of(PIECE_BYTES) && scan.is_unreadable(*at);
-    let unreadable_end = Some(scan.end).filter(|end| scan.is_unreadable(*end));
-    match torn.filter(is_within_unreadable).or(unreadable_end) {
-        Some(at) => Err(segment.damaged(at, None, "the disk cannot read the end of the log")),
-        None => Ok(()),
-    }
+fn check_end_is_readable(segment: &Segment, scan: &Scan, torn_at: Option<u64>) -> Result<(), StorageError> {
+    let unreadable_at = match torn_at {
+        Some(at) if !at.is_multiple_of(PIECE_BYTES) && scan.is_unreadable(at) => at,
+        _ if scan.is_unreadable(scan.end) => scan.end,
+        _ => return Ok(()),
+    };
+    Err(segment.damaged(unreadable_at, None, "the disk cannot read the end of the log"))
 }

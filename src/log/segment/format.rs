@@ -20,14 +20,24 @@
 //!                                                           command │ zeros │ body │ zeros to 64
 //! ```
 //!
+//! Every record has a *command* and a *body*, which may be empty. In a record that is no entry, the command holds the
+//! record's data, such as a vote: see [`RecordKind`]. The header of a record and its table are together the *head*.
+//! The *sequence* is the number of a segment, which is also in the file's name.
+//!
 //! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of
 //! 4 KiB, so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each
 //! new segment has another one, so neither the previous content of a recycled file nor record bytes that a user stored
 //! in a file ever have a valid checksum.
 //!
-//! Decision: `durable` is a position, not an index. It separates torn writes from corruption for all kinds of records,
-//! also for votes, and also if the damaged header no longer shows its index. With the number of control records,
-//! recovery proves that a damaged range held no vote, truncation or purge.
+//! Two fields of a record tell recovery about the records before it. For example, the record at offset 4096 is damaged:
+//!
+//! * If a later record has `durable` 8192, the damaged record was synced, so this is corruption and not a torn write.
+//!   `durable` is an offset and not a log index. So it works for all kinds of records, also for votes, and also if the
+//!   damaged header no longer shows its index.
+//! * If the count of [control records](RecordKind::is_control) has not risen across the damaged range, that range held
+//!   no vote, truncation or purge.
+
+use std::ops::Range;
 
 use crate::entry::{Body, Entry, EntryId};
 use crate::error::StorageError;
@@ -62,8 +72,10 @@ pub enum RecordKind {
     Entry = 1,
     /// The body of an entry, received from a peer outside the Raft log.
     Import = 2,
-    /// How far the log is known to be committed. Written after a sync, so it also shows how far the log is durable.
+    /// A *mark*: how far the log is known to be committed. A mark that is written after a sync also shows, in its
+    /// header, how far the segment is durable.
     Mark = 3,
+    /// The node's Raft vote, which replaces the previous one.
     Vote = 4,
     /// Removes the entries above the given one.
     Truncate = 5,
@@ -72,7 +84,8 @@ pub enum RecordKind {
     /// The first record of every segment: the current vote, commit, last entry and purge point, so that older segments
     /// can be removed.
     State = 7,
-    /// The last record of a full segment: a row for each entry, import, truncation and repair.
+    /// The last record of a full segment: a table of contents, with a [`SealRow`] for each entry, import, truncation
+    /// and repair. It spares recovery reading the whole segment.
     Seal = 8,
     /// An intact copy of an entry of the Raft log, received from a peer. It replaces the damaged record of that entry.
     Repair = 9,
@@ -84,18 +97,26 @@ impl RecordKind {
         [Entry, Import, Mark, Vote, Truncate, Purge, State, Seal, Repair].into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    /// Whether the loss of such a record changes more than the entries that are missing.
+    /// Whether this is a *control record*: a vote, a truncation, a purge, or the first or last record of a segment.
+    /// Losing one changes more than which entries are missing.
     pub fn is_control(self) -> bool {
         !matches!(self, RecordKind::Entry | RecordKind::Import | RecordKind::Mark | RecordKind::Repair)
     }
+
+    /// Whether the Seal record lists records of this kind.
+    pub fn has_seal_row(self) -> bool {
+        matches!(self, RecordKind::Entry | RecordKind::Import | RecordKind::Truncate | RecordKind::Repair)
+    }
 }
 
-/// Identifies one use of a segment file, which may be recycled.
+/// The header of a segment. A file that is recycled gets a new header, with another sequence and salt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
     pub sequence: u32,
     pub salt: u64,
+    /// The size of the file.
     pub bytes: u64,
+    /// The log index that was next when the segment was created.
     pub next_index: u64,
 }
 
@@ -147,12 +168,13 @@ impl SegmentHeader {
             bytes: get_u64(bytes, 24),
             next_index: get_u64(bytes, 32),
         };
-        match header.bytes {
-            bytes if bytes > SEGMENT_BYTES_MAX => Err(HeaderError::Invalid("invalid segment size")),
-            _ => Ok(header),
+        if header.bytes > SEGMENT_BYTES_MAX {
+            return Err(HeaderError::Invalid("invalid segment size"));
         }
+        Ok(header)
     }
 
+    /// Encode the trailer of this segment, which points to the Seal record.
     pub fn trailer(&self, seal_offset: u32) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(TRAILER_MAGIC);
@@ -174,9 +196,10 @@ impl SegmentHeader {
     }
 }
 
-/// Position of a record and the lengths of its parts. `segment` is 0 until the record is written.
+/// Where a record is, and the lengths of its parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
+    /// The sequence of the segment; 0 until the record is written.
     pub segment: u32,
     pub offset: u32,
     pub command_bytes: u32,
@@ -186,48 +209,72 @@ pub struct Position {
 impl Position {
     /// The position of an entry that is not written yet.
     pub fn unwritten(entry: &Entry) -> Position {
-        let body = match &entry.body {
+        let body_bytes = match &entry.body {
             Body::Bytes(body) => body.len() as u32,
             Body::Absent(length) => *length,
         };
-        Position { command_bytes: entry.command.len() as u32, body_bytes: body, ..Position::default() }
+        Position { command_bytes: entry.command.len() as u32, body_bytes, ..Position::default() }
     }
 
     pub fn is_written(&self) -> bool {
         self.segment != 0
     }
 
-    /// Bytes of header and table.
+    /// Bytes of the head: the header and the table of checksums.
     pub fn head_bytes(&self) -> usize {
         HEADER_BYTES + table_bytes(self.body_bytes)
     }
 
+    /// The offset of the command in the segment.
     pub fn command_at(&self) -> u64 {
         self.offset as u64 + self.head_bytes() as u64
     }
 
+    /// The offset of the body in the segment.
     pub fn body_at(&self) -> u64 {
         let end = self.command_at() + self.command_bytes as u64;
         if self.body_bytes >= LARGE_BODY_BYTES { end.next_multiple_of(LARGE_BODY_ALIGN) } else { end }
     }
 
+    /// Where the command is in a buffer that begins with the record.
+    pub fn command_in_record(&self) -> Range<usize> {
+        self.head_bytes()..self.head_bytes() + self.command_bytes as usize
+    }
+
+    /// Where the body starts in a buffer that begins with the record.
+    pub fn body_in_record(&self) -> usize {
+        (self.body_at() - self.offset as u64) as usize
+    }
+
+    /// The offset after the last byte of the body.
+    pub fn body_end(&self) -> u64 {
+        self.body_at() + self.body_bytes as u64
+    }
+
     /// Where the next record starts.
     pub fn end(&self) -> u64 {
-        (self.body_at() + self.body_bytes as u64).next_multiple_of(RECORD_ALIGN)
+        self.body_end().next_multiple_of(RECORD_ALIGN)
+    }
+
+    /// Bytes of the whole record, with its padding.
+    pub fn record_bytes(&self) -> u64 {
+        self.end() - self.offset as u64
     }
 }
 
 /// Bytes of the checksum table for a body of this length.
-pub fn table_bytes(body: u32) -> usize {
-    4 * (body as usize).div_ceil(BODY_CHECKSUM_BYTES)
+pub fn table_bytes(body_bytes: u32) -> usize {
+    4 * (body_bytes as usize).div_ceil(BODY_CHECKSUM_BYTES)
 }
 
-/// A record header without its checksums.
+/// The header of a record, without its own checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
     pub kind: RecordKind,
     pub id: EntryId,
+    /// The segment was synced up to this offset when the record was written.
     pub durable: u32,
+    /// The number of control records in the segment so far, including this record.
     pub controls: u32,
     pub command_bytes: u32,
     pub body_bytes: u32,
@@ -244,6 +291,7 @@ pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader
     for block in body.chunks(BODY_CHECKSUM_BYTES) {
         out.extend_from_slice(&crc32c::crc32c(block).to_le_bytes());
     }
+
     let head = &mut out[start..];
     head[..4].copy_from_slice(RECORD_MAGIC);
     put_u32(head, 4, segment.sequence);
@@ -260,6 +308,7 @@ pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader
     put_u32(head, 60, crc);
 }
 
+/// The checksum of a head. It also covers the salt and the position, so that a record is valid only in its own place.
 fn record_crc(segment: &SegmentHeader, offset: u32, head: &[u8]) -> u32 {
     let mut seed = [0; 16];
     put_u64(&mut seed, 0, segment.salt);
@@ -275,7 +324,7 @@ pub fn has_record_magic(segment: &SegmentHeader, head: &[u8]) -> bool {
 }
 
 /// The position of the record with this header of 64 bytes, if it fits in the segment. Verifies no checksum.
-pub fn record_extent(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<Position> {
+pub fn unverified_position(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<Position> {
     if !has_record_magic(segment, head) {
         return None;
     }
@@ -286,14 +335,15 @@ pub fn record_extent(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
 
 /// Verify and decode a record header with its checksum table; `head` holds exactly these two.
 pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<RecordHeader> {
-    let position = record_extent(segment, offset, head)?;
+    let position = unverified_position(segment, offset, head)?;
     if head.len() != position.head_bytes() || get_u32(head, 60) != record_crc(segment, offset, head) {
         return None;
     }
     let kind = RecordKind::from_byte(head[8])?;
+    let id = EntryId { term: get_u64(head, 16), node: get_u64(head, 24), index: get_u64(head, 32) };
     Some(RecordHeader {
         kind,
-        id: checked_id(kind, EntryId { term: get_u64(head, 16), node: get_u64(head, 24), index: get_u64(head, 32) })?,
+        id: checked_id(kind, id)?,
         durable: get_u32(head, 40),
         controls: get_u32(head, 56),
         command_bytes: position.command_bytes,
@@ -302,24 +352,40 @@ pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
     })
 }
 
-/// The id, unless no writer could have written it.
+/// The index in the id of a truncation that keeps no entry.
+pub const KEEPS_NOTHING: u64 = u64::MAX;
+
+/// The id, unless its index is so large that no writer could have written it.
 fn checked_id(kind: RecordKind, id: EntryId) -> Option<EntryId> {
-    let keeps_nothing = kind == RecordKind::Truncate && id.index == u64::MAX;
+    let keeps_nothing = kind == RecordKind::Truncate && id.index == KEEPS_NOTHING;
     (id.index <= INDEX_MAX || keeps_nothing).then_some(id)
 }
 
-/// The first block that does not match the checksum table. `blocks` holds 16 KiB blocks of a body, from block `first`
-/// on.
+/// The number of the first block that does not match the checksum table in `head`. `blocks` holds 16 KiB blocks of a
+/// body, from block number `first` on.
 pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> {
     let table = &head[HEADER_BYTES..];
-    (blocks.chunks(BODY_CHECKSUM_BYTES).enumerate())
-        .map(|(i, block)| (first + i, block))
-        .find(|(i, block)| table.get(4 * i..4 * i + 4).is_none_or(|crc| crc != crc32c::crc32c(block).to_le_bytes()))
-        .map(|(i, _)| i)
+    for (number, block) in (first..).zip(blocks.chunks(BODY_CHECKSUM_BYTES)) {
+        let stored_crc = table.get(4 * number..4 * number + 4);
+        if stored_crc.is_none_or(|crc| crc != crc32c::crc32c(block).to_le_bytes()) {
+            return Some(number);
+        }
+    }
+    None
 }
 
-/// One row of a Seal record: 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command │ 32 4 body │ 36 1 kind │ 37
-/// 3 zero. The id of a truncation is the last entry that it keeps, with index `u64::MAX` if it keeps none.
+/// Whether all blocks of this body match the checksum table in `head`.
+pub fn is_body_intact(head: &[u8], body: &[u8]) -> bool {
+    corrupt_block(head, 0, body).is_none()
+}
+
+/// One row of a Seal record, which describes one record of the segment.
+///
+/// ```text
+/// 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command bytes │ 32 4 body bytes │ 36 1 kind │ 37 3 zero
+/// ```
+///
+/// The id of a truncation is the last entry that it keeps, or has the index [`KEEPS_NOTHING`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealRow {
     pub kind: RecordKind,
@@ -350,15 +416,17 @@ impl SealRow {
             command_bytes: get_u32(bytes, 28),
             body_bytes: get_u32(bytes, 32),
         };
+        if position.end() > segment.bytes {
+            return None;
+        }
         let id = EntryId { index: get_u64(bytes, 0), term: get_u64(bytes, 8), node: get_u64(bytes, 16) };
-        (position.end() <= segment.bytes).then_some(())?;
         let kind = RecordKind::from_byte(bytes[36])?;
         Some(SealRow { kind, id: checked_id(kind, id)?, position })
     }
 }
 
-/// The state that the first record of every segment repeats. Encoded as three optional ids (1 + 24 bytes each), a byte
-/// that is 1 if there is a vote, and the vote.
+/// The state of the log according to its records. The first record of every segment repeats it. Encoded as three
+/// optional ids (1 + 24 bytes each), a byte that is 1 if there is a vote, and the vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedState {
     pub purged: Option<EntryId>,
@@ -392,6 +460,7 @@ impl RecordedState {
     }
 }
 
+/// Encode an optional id: a byte that is 1 if there is an id, then term, node and index.
 pub fn encode_id(id: Option<EntryId>) -> [u8; ID_BYTES] {
     let mut bytes = [0; ID_BYTES];
     if let Some(id) = id {
@@ -403,7 +472,7 @@ pub fn encode_id(id: Option<EntryId>) -> [u8; ID_BYTES] {
     bytes
 }
 
-/// `None` if these bytes are not a valid optional id.
+/// Decode an optional id. The outer `None`: these bytes are invalid. `Some(None)`: they say that there is no id.
 pub fn decode_id(bytes: &[u8]) -> Option<Option<EntryId>> {
     match (bytes.len(), bytes.first()?) {
         (ID_BYTES, 0) => Some(None),

@@ -1,4 +1,13 @@
 //! One segment file, and verified reads of its records.
+//!
+//! A segment is a preallocated file with a sequence of records ([`mod@format`]). The writer appends to the newest
+//! segment, the *active* one, and [seals](seal) it when it is full. A caller finds the [`Position`] of a record in the
+//! index, and reads the record here.
+//!
+//! Disks damage data, so the reads of records return only verified bytes. For example, a read of 100 bytes of a body
+//! fetches the record's *head* (its header and its table of checksums) and the 16 KiB block with those bytes. It checks
+//! that the head is intact and belongs to the expected entry, and that the block matches its checksum. A mismatch is
+//! [`StorageError::Damaged`], and so is a part of a record that the disk cannot read: a peer can repair both.
 
 pub mod format;
 pub mod scan;
@@ -26,6 +35,8 @@ use keelfs_base::limits::BODY_CHECKSUM_BYTES;
 pub const PIECE_BYTES: u64 = 4 << 10;
 /// Bytes that a scrub reads at a time.
 const AHEAD_BYTES: u64 = 256 << 10;
+/// Bytes that [`Segment::is_hole`] reads at a time.
+const HOLE_READ_BYTES: u64 = 256 << 10;
 
 /// Name of the segment with this sequence.
 pub fn segment_name(sequence: u32) -> String {
@@ -48,7 +59,7 @@ fn is_unreadable(error: &std::io::Error) -> bool {
 pub struct Segment {
     pub header: SegmentHeader,
     pub file: Arc<dyn DiskFile>,
-    /// For messages.
+    /// The path of the file, for messages.
     pub path: String,
     pub bounds: IndexBounds,
 }
@@ -56,7 +67,9 @@ pub struct Segment {
 /// The read-ahead buffer of a scrub. Most records are small, and a direct read for each would load the disk too much.
 #[derive(Default)]
 pub struct ReadAhead {
+    /// The sequence of the segment that `bytes` are from; 0 if they are not valid.
     segment: u32,
+    /// The offset of `bytes` in that segment.
     from: u64,
     bytes: Vec<u8>,
 }
@@ -64,21 +77,23 @@ pub struct ReadAhead {
 impl ReadAhead {
     /// Bytes `from..to` of a segment. `None` if the disk cannot read them together with the bytes that are read ahead.
     fn get(&mut self, segment: &Segment, from: u64, to: u64) -> Option<&[u8]> {
-        let is_here =
-            self.segment == segment.header.sequence && self.from <= from && to <= self.from + self.bytes.len() as u64;
-        if !is_here {
+        let is_same_segment = self.segment == segment.header.sequence;
+        let covers_range = self.from <= from && to <= self.from + self.bytes.len() as u64;
+        if !(is_same_segment && covers_range) {
             let end = to.max(from + AHEAD_BYTES).min(segment.header.bytes);
+            // The buffer stays invalid if the read fails.
             self.segment = 0;
             self.bytes.resize(end.checked_sub(from)? as usize, 0);
             segment.file.read_past_cache(from, &mut self.bytes).ok()?;
-            (self.segment, self.from) = (segment.header.sequence, from);
+            self.segment = segment.header.sequence;
+            self.from = from;
         }
         self.bytes.get((from - self.from) as usize..(to - self.from) as usize)
     }
 }
 
-/// Which indexes the entries and truncations of a segment concern. A segment is removed only after the older segments
-/// whose entries it truncates.
+/// How far the entries of a segment reach, and from which index on the segment truncates the log. This orders the
+/// removal of segments: a segment with a truncation must outlive the older segments that hold the truncated entries.
 pub struct IndexBounds {
     /// One more than the highest index of an entry.
     entries_end: AtomicU64,
@@ -93,7 +108,9 @@ impl Default for IndexBounds {
 }
 
 impl IndexBounds {
+    /// Include a record of the segment.
     pub fn add(&self, row: &SealRow) {
+        // A truncation names the last entry that it keeps. If it keeps none, the sum wraps to 0.
         let next = row.id.index.wrapping_add(1);
         match row.kind {
             RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
@@ -111,23 +128,25 @@ impl IndexBounds {
         self.entries_end() == 0 && !self.truncates()
     }
 
+    /// Whether the segment has a truncation.
     pub fn truncates(&self) -> bool {
         self.truncates_below(u64::MAX)
     }
 
-    /// Whether it truncates entries of older segments, whose indexes are all below `older_end`.
+    /// Whether the segment truncates entries of older segments, whose indexes are all below `older_end`.
     pub fn truncates_below(&self, older_end: u64) -> bool {
         self.truncated_from.load(Ordering::Relaxed) < older_end
     }
 }
 
 impl Segment {
-    /// It is sealed, and needs a descriptor only while it is read.
+    /// Close the file of a sealed segment. Later reads open the file again by its name.
     pub fn release(&self) {
         self.file.release(&segment_name(self.header.sequence));
     }
 
-    /// What somebody else has done to the open file, such as "was deleted". `None`: it is in its place.
+    /// Check whether somebody has deleted, replaced or truncated the open file. Returns what has happened, as words for
+    /// a message, such as "was deleted". `None`: the file is in its place.
     pub fn loss(&self) -> io::Result<Option<&'static str>> {
         match self.file.has_name(&segment_name(self.header.sequence)) {
             Ok(true) => self.loss_by_length(self.file.length()),
@@ -136,7 +155,7 @@ impl Segment {
         }
     }
 
-    /// The same, as far as the length of the file with this segment's name shows it.
+    /// Like [`loss`](Self::loss), but judges only by `length`: the result of asking for the length of the file.
     pub fn loss_by_length(&self, length: io::Result<u64>) -> io::Result<Option<&'static str>> {
         match length {
             Ok(bytes) if bytes < self.header.bytes => Ok(Some("was truncated")),
@@ -146,20 +165,24 @@ impl Segment {
         }
     }
 
+    /// The error for damage at this offset of the segment.
     pub fn damaged(&self, offset: u64, index: Option<u64>, what: impl Into<String>) -> StorageError {
         StorageError::Damaged { file: self.path.clone(), offset, index, what: what.into() }
     }
 
+    /// The error for a failed operation on the segment; `operation` is a verb.
     pub fn io(&self, operation: &'static str, source: std::io::Error) -> StorageError {
         StorageError::Io { operation, file: self.path.clone(), source }
     }
 
     /// Bytes that are free for records after `end`, with space for the trailer and a Seal record with `rows` rows.
     pub fn free_bytes(&self, end: u64, rows: usize) -> u64 {
-        self.header.bytes.saturating_sub(end + (rows * ROW_BYTES + 3 * HEADER_BYTES) as u64)
+        // The header of the Seal record, the padding after its rows, and the trailer take at most 64 bytes each.
+        let seal_bytes = rows * ROW_BYTES + 3 * HEADER_BYTES;
+        self.header.bytes.saturating_sub(end + seal_bytes as u64)
     }
 
-    /// Bytes `from..to` of the file.
+    /// Bytes `from..to` of the file, not verified.
     pub fn read(&self, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
         let mut buffer = vec![0; (to - from) as usize];
         self.file.read_at(from, &mut buffer).map_err(|e| self.io("read", e))?;
@@ -168,10 +191,11 @@ impl Segment {
 
     /// Like [`read`](Self::read), for a record of this index: a part that the disk cannot read is reported as damage.
     fn read_record_bytes(&self, index: u64, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
-        self.read(from, to).map_err(|error| self.or_damaged(index, from, error))
+        self.read(from, to).map_err(|error| self.unreadable_as_damage(index, from, error))
     }
 
-    fn or_damaged(&self, index: u64, from: u64, error: StorageError) -> StorageError {
+    /// Turn the error of an unreadable part of the disk into damage. Other errors stay as they are.
+    fn unreadable_as_damage(&self, index: u64, from: u64, error: StorageError) -> StorageError {
         match error {
             StorageError::Io { source, .. } if is_unreadable(&source) => {
                 self.damaged(from, Some(index), format!("unreadable: {source}"))
@@ -187,6 +211,8 @@ impl Segment {
             Err(StorageError::Io { source, .. }) if is_unreadable(&source) => {}
             other => return other,
         }
+
+        // Some part is unreadable. Read piece by piece to find out which.
         let mut buffer = vec![0; (to - from) as usize];
         let mut at = from;
         while at < to {
@@ -214,25 +240,22 @@ impl Segment {
         id: EntryId,
         with_body: bool,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let to = if with_body {
-            position.body_at() + position.body_bytes as u64
-        } else {
-            position.command_at() + position.command_bytes as u64
-        };
+        let to = if with_body { position.body_end() } else { position.command_at() + position.command_bytes as u64 };
         let buffer = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, to)?);
+
         let head = &buffer[..position.head_bytes()];
         let header = self.check_head(position, head, kind, id.index)?;
         if kind == RecordKind::Entry && header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
-        let command = buffer.slice(position.head_bytes()..position.head_bytes() + position.command_bytes as usize);
-        if crc32c::crc32c(&command) != header.command_crc {
-            return Err(self.damaged(position.command_at(), Some(id.index), "checksum mismatch in the command"));
-        }
+
+        let command = buffer.slice(position.command_in_record());
+        self.check_command(position, &header, &command, id.index)?;
         if !with_body {
             return Ok((command, Bytes::new()));
         }
-        let body = buffer.slice((position.body_at() - position.offset as u64) as usize..);
+
+        let body = buffer.slice(position.body_in_record()..);
         self.check_blocks(position, head, 0, &body, id.index)?;
         Ok((command, body))
     }
@@ -246,20 +269,22 @@ impl Segment {
         from: u32,
         to: u32,
     ) -> Result<Bytes, StorageError> {
-        let (first, last) = (from as usize / BODY_CHECKSUM_BYTES, (to as usize).div_ceil(BODY_CHECKSUM_BYTES));
-        let start = first * BODY_CHECKSUM_BYTES;
-        let stop = (last * BODY_CHECKSUM_BYTES).min(position.body_bytes as usize);
+        // Each checksum covers a block, so the range is widened to whole blocks.
+        let first_block = from as usize / BODY_CHECKSUM_BYTES;
+        let start = first_block * BODY_CHECKSUM_BYTES;
+        let stop = (to as usize).next_multiple_of(BODY_CHECKSUM_BYTES).min(position.body_bytes as usize);
         let (head, blocks) = if position.body_bytes < LARGE_BODY_BYTES {
             self.read_small_body(position, index, start, stop)?
         } else {
             self.read_large_body(position, index, start, stop)?
         };
+
         self.check_head(position, &head, kind, index)?;
-        self.check_blocks(position, &head, first, &blocks, index)?;
+        self.check_blocks(position, &head, first_block, &blocks, index)?;
         Ok(blocks.slice(from as usize - start..to as usize - start))
     }
 
-    /// The head and a part of a small body, with one read.
+    /// The head of a record and bytes `start..stop` of its small body, with one read. Not verified.
     fn read_small_body(
         &self,
         position: &Position,
@@ -267,12 +292,14 @@ impl Segment {
         start: usize,
         stop: usize,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let body = (position.body_at() - position.offset as u64) as usize;
-        let buffer =
-            Bytes::from(self.read_record_bytes(index, position.offset as u64, position.body_at() + stop as u64)?);
-        Ok((buffer.slice(..position.head_bytes()), buffer.slice(body + start..body + stop)))
+        let to = position.body_at() + stop as u64;
+        let buffer = Bytes::from(self.read_record_bytes(index, position.offset as u64, to)?);
+        let head = buffer.slice(..position.head_bytes());
+        let body_start = position.body_in_record();
+        Ok((head, buffer.slice(body_start + start..body_start + stop)))
     }
 
+    /// The head of a record and bytes `start..stop` of its large body, with one read each. Not verified.
     fn read_large_body(
         &self,
         position: &Position,
@@ -281,8 +308,8 @@ impl Segment {
         stop: usize,
     ) -> Result<(Bytes, Bytes), StorageError> {
         let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
-        let blocks =
-            self.read_record_bytes(index, position.body_at() + start as u64, position.body_at() + stop as u64)?;
+        let body_at = position.body_at();
+        let blocks = self.read_record_bytes(index, body_at + start as u64, body_at + stop as u64)?;
         Ok((head.into(), blocks.into()))
     }
 
@@ -293,6 +320,7 @@ impl Segment {
         Ok(head)
     }
 
+    /// Verify a head, and that it has the expected kind, index and lengths. A repair counts as an entry.
     fn check_head(
         &self,
         position: &Position,
@@ -303,17 +331,30 @@ impl Segment {
         let header = decode_record(&self.header, position.offset, head).ok_or_else(|| {
             self.damaged(position.offset as u64, Some(index), "checksum mismatch in the record header")
         })?;
-        let kind_fits = header.kind == kind || (header.kind == RecordKind::Repair && kind == RecordKind::Entry);
-        let matches = kind_fits
-            && header.id.index == index
-            && (header.command_bytes, header.body_bytes) == (position.command_bytes, position.body_bytes);
-        if matches {
+
+        let has_kind = header.kind == kind || (header.kind == RecordKind::Repair && kind == RecordKind::Entry);
+        let has_lengths = header.command_bytes == position.command_bytes && header.body_bytes == position.body_bytes;
+        if has_kind && has_lengths && header.id.index == index {
             Ok(header)
         } else {
             Err(self.damaged(position.offset as u64, Some(index), "record of another entry"))
         }
     }
 
+    fn check_command(
+        &self,
+        position: &Position,
+        header: &RecordHeader,
+        command: &[u8],
+        index: u64,
+    ) -> Result<(), StorageError> {
+        if crc32c::crc32c(command) != header.command_crc {
+            return Err(self.damaged(position.command_at(), Some(index), "checksum mismatch in the command"));
+        }
+        Ok(())
+    }
+
+    /// Verify blocks of a body, from block number `first` on, against the checksums in `head`.
     fn check_blocks(
         &self,
         position: &Position,
@@ -340,32 +381,31 @@ impl Segment {
         index: u64,
         ahead: &mut ReadAhead,
     ) -> Result<(), StorageError> {
-        let (from, to) = (position.offset as u64, position.body_at() + position.body_bytes as u64);
-        if let Some(record) = ahead.get(self, from, to)
-            && self.check_record(position, kind, index, record).is_ok()
-        {
+        let from = position.offset as u64;
+        let to = position.body_end();
+        let buffered = ahead.get(self, from, to);
+        if buffered.is_some_and(|record| self.check_record(position, kind, index, record).is_ok()) {
             return Ok(());
         }
+
         let mut record = vec![0; (to - from) as usize];
         let read = self.file.read_past_cache(from, &mut record).map_err(|e| self.io("read", e));
-        read.map_err(|error| self.or_damaged(index, from, error))?;
+        read.map_err(|error| self.unreadable_as_damage(index, from, error))?;
         self.check_record(position, kind, index, &record)
     }
 
+    /// Verify the head, the command and the body of a whole record.
     fn check_record(
         &self,
         position: &Position,
         kind: RecordKind,
         index: u64,
-        buffer: &[u8],
+        record: &[u8],
     ) -> Result<(), StorageError> {
-        let head = &buffer[..position.head_bytes()];
+        let head = &record[..position.head_bytes()];
         let header = self.check_head(position, head, kind, index)?;
-        let command = &buffer[position.head_bytes()..position.head_bytes() + position.command_bytes as usize];
-        if crc32c::crc32c(command) != header.command_crc {
-            return Err(self.damaged(position.command_at(), Some(index), "checksum mismatch in the command"));
-        }
-        self.check_blocks(position, head, 0, &buffer[(position.body_at() - position.offset as u64) as usize..], index)
+        self.check_command(position, &header, &record[position.command_in_record()], index)?;
+        self.check_blocks(position, head, 0, &record[position.body_in_record()..], index)
     }
 
     /// The checksum of the command according to the head of the record at `position`.
@@ -373,14 +413,17 @@ impl Segment {
         decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }
 
-    /// Whether the whole body reads as zeros, because a hole was punched in its place.
+    /// Whether a hole was punched in place of this body: the body is large enough for that, and reads as zeros.
     pub fn is_hole(&self, position: &Position) -> bool {
+        if position.body_bytes < LARGE_BODY_BYTES {
+            return false;
+        }
         let mut at = position.body_at();
-        let end = at + position.body_bytes as u64;
+        let end = position.body_end();
         while at < end {
-            let next = (at + (256 << 10)).min(end);
+            let next = (at + HOLE_READ_BYTES).min(end);
             match self.read(at, next) {
-                Ok(bytes) if bytes.iter().all(|b| *b == 0) => at = next,
+                Ok(bytes) if bytes.iter().all(|byte| *byte == 0) => at = next,
                 _ => return false,
             }
         }
@@ -391,10 +434,12 @@ impl Segment {
     pub fn open(file: Arc<dyn DiskFile>, path: String) -> Result<Segment, StorageError> {
         let io = |operation, source| StorageError::Io { operation, file: path.clone(), source };
         let damaged = |offset, what: String| StorageError::Damaged { file: path.clone(), offset, index: None, what };
+
         let length = file.length().map_err(|e| io("stat", e))?;
         if length < HEADER_BYTES as u64 {
             return Err(damaged(length, "the file is truncated".into()));
         }
+
         let mut bytes = [0; HEADER_BYTES];
         file.read_at(0, &mut bytes).map_err(|source| {
             if is_unreadable(&source) { damaged(0, format!("unreadable: {source}")) } else { io("read", source) }

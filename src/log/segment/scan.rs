@@ -1,15 +1,22 @@
 //! Finds the records of a segment by their headers, also behind damage.
+//!
+//! The last segment has no table of contents yet, and that of a sealed segment may be damaged. A *scan* then walks from
+//! header to header: each header gives the length of its record, and so the offset of the next one.
+//!
+//! If a header is damaged, the scan tries each following multiple of 64 bytes until it finds a valid header. For
+//! example, with the header of entry 42 damaged, it returns the entries 41 and 43, and a [`Gap`] between them. The scan
+//! only reports what it finds. Recovery decides whether a gap is a torn write or corruption.
 
 use std::collections::BTreeSet;
 
 use super::format::{
-    HEADER_BYTES, Position, RECORD_ALIGN, RecordHeader, RecordKind, corrupt_block, decode_record, has_record_magic,
-    record_extent,
+    HEADER_BYTES, Position, RECORD_ALIGN, RecordHeader, RecordKind, decode_record, has_record_magic, is_body_intact,
+    unverified_position,
 };
 use super::{PIECE_BYTES, Segment};
 use crate::error::StorageError;
 
-/// Headers are read in pieces of this size.
+/// Bytes that a scan reads at a time.
 const WINDOW_BYTES: u64 = 128 << 10;
 
 /// A record with an intact header. Its command and body are not verified.
@@ -22,6 +29,7 @@ pub struct ScannedRecord {
 /// A damaged range that a valid record follows.
 #[derive(Clone, Copy, Debug)]
 pub struct Gap {
+    /// The offset at which the damaged range begins.
     pub at: u64,
     /// Number of scanned records before the gap.
     pub records_before: usize,
@@ -36,14 +44,15 @@ pub struct Scan {
     pub gaps: Vec<Gap>,
     /// End of the last record, or the offset of the Seal record if there is one.
     pub end: u64,
+    /// The scan has ended at a Seal record, which is not among `records`.
     pub sealed: bool,
-    /// The bytes at `end` begin like a record of this segment, but are none.
+    /// The bytes at `end` begin like a record of this segment, but are not a valid record.
     pub torn: bool,
-    /// End of the last record, valid or torn.
+    /// End of the last record, including a torn record or the Seal record.
     pub used_end: u64,
-    /// The largest synced position in a record header.
+    /// The largest [`RecordHeader::durable`] of all records: the segment was certainly synced up to this offset.
     pub durable: u64,
-    /// Pieces that the disk cannot read. They count as damaged.
+    /// The offsets of the pieces that the disk cannot read. They count as damaged.
     pub unreadable: BTreeSet<u64>,
 }
 
@@ -51,6 +60,11 @@ impl Scan {
     /// Whether the disk cannot read this position.
     pub fn is_unreadable(&self, at: u64) -> bool {
         self.unreadable.contains(&(at - at % PIECE_BYTES))
+    }
+
+    /// The last record of an entry before this gap.
+    pub fn last_entry_before(&self, gap: &Gap) -> Option<&ScannedRecord> {
+        self.records[..gap.records_before].iter().rfind(|record| record.header.kind == RecordKind::Entry)
     }
 }
 
@@ -71,12 +85,15 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
         scan.end = record.position.end();
         scan.records.push(record);
     }
+
+    // No valid record follows. Look whether a write had begun here.
     if !scan.sealed
         && let Some(head) = window.get(scan.end, HEADER_BYTES as u64)?
     {
         scan.torn = has_record_magic(&segment.header, head);
-        let torn_end = record_extent(&segment.header, scan.end as u32, head).map_or(0, |position| position.end());
-        scan.used_end = scan.used_end.max(torn_end);
+        if let Some(torn) = unverified_position(&segment.header, scan.end as u32, head) {
+            scan.used_end = scan.used_end.max(torn.end());
+        }
     }
     scan.unreadable = window.unreadable;
     Ok(scan)
@@ -98,9 +115,10 @@ pub fn record_at(segment: &Segment, offset: u64) -> Result<Option<ScannedRecord>
     Window::new(segment).record(offset)
 }
 
-/// The part of a segment that was read last.
+/// A read buffer: the part of a segment that was read last. Unreadable pieces read as zeros.
 struct Window<'a> {
     segment: &'a Segment,
+    /// The offset of `bytes` in the segment.
     from: u64,
     bytes: Vec<u8>,
     unreadable: BTreeSet<u64>,
@@ -125,14 +143,17 @@ impl<'a> Window<'a> {
         Ok(Some(&self.bytes[start..start + bytes as usize]))
     }
 
+    /// The record at `offset`, if its header is intact.
     fn record(&mut self, offset: u64) -> Result<Option<ScannedRecord>, StorageError> {
         let segment = &self.segment.header;
-        let Some(head) = self.get(offset, HEADER_BYTES as u64)? else { return Ok(None) };
-        let Some(position) = record_extent(segment, offset as u32, head) else { return Ok(None) };
+        // The header gives the length of the checksum table, and its own checksum covers that table too.
+        let Some(header_bytes) = self.get(offset, HEADER_BYTES as u64)? else { return Ok(None) };
+        let Some(position) = unverified_position(segment, offset as u32, header_bytes) else { return Ok(None) };
         let Some(head) = self.get(offset, position.head_bytes() as u64)? else { return Ok(None) };
         Ok(decode_record(segment, offset as u32, head).map(|header| ScannedRecord { header, position }))
     }
 
+    /// The first record with an intact header at or after `from`.
     fn search(&mut self, from: u64) -> Result<Option<ScannedRecord>, StorageError> {
         let mut offset = from;
         while offset + RECORD_ALIGN <= self.segment.header.bytes {
@@ -147,23 +168,26 @@ impl<'a> Window<'a> {
 
 /// The error for a gap, with the index of the first missing entry if this segment shows it.
 pub fn gap_damage(segment: &Segment, scan: &Scan, gap: &Gap) -> StorageError {
-    let before = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == RecordKind::Entry);
-    segment.damaged(gap.at, before.map(|record| record.header.id.index + 1), "checksum mismatch in a record header")
+    let first_missing = scan.last_entry_before(gap).map(|entry| entry.header.id.index + 1);
+    segment.damaged(gap.at, first_missing, "checksum mismatch in a record header")
 }
 
 /// Whether the command and the body of a record are intact.
 pub fn is_intact(segment: &Segment, record: &ScannedRecord) -> Result<bool, StorageError> {
-    let (position, mut unreadable) = (&record.position, BTreeSet::new());
+    let position = &record.position;
+    let mut unreadable = BTreeSet::new();
     let head = segment.read_around(position.offset as u64, position.command_at(), &mut unreadable)?;
-    let body =
-        segment.read_around(position.body_at(), position.body_at() + position.body_bytes as u64, &mut unreadable)?;
-    let is_body_intact = unreadable.is_empty() && corrupt_block(&head, 0, &body).is_none();
-    Ok(is_body_intact && command(segment, record)?.is_some())
+    let body = segment.read_around(position.body_at(), position.body_end(), &mut unreadable)?;
+    if !unreadable.is_empty() || !is_body_intact(&head, &body) {
+        return Ok(false);
+    }
+    Ok(read_command(segment, record)?.is_some())
 }
 
 /// The command of a record; `None` if it is damaged.
-pub fn command(segment: &Segment, record: &ScannedRecord) -> Result<Option<Vec<u8>>, StorageError> {
-    let (from, mut unreadable) = (record.position.command_at(), BTreeSet::new());
+pub fn read_command(segment: &Segment, record: &ScannedRecord) -> Result<Option<Vec<u8>>, StorageError> {
+    let from = record.position.command_at();
+    let mut unreadable = BTreeSet::new();
     let command = segment.read_around(from, from + record.position.command_bytes as u64, &mut unreadable)?;
     let is_intact = unreadable.is_empty() && crc32c::crc32c(&command) == record.header.command_crc;
     Ok(is_intact.then_some(command))

@@ -1,10 +1,15 @@
-//! The rows of a sealed segment: which entries, bodies and truncations it holds.
+//! Reads the table of contents of a segment.
+//!
+//! When a segment is full, the writer *seals* it: it appends a Seal record with one *row* for each entry, import,
+//! truncation and repair, and writes a trailer that points to the Seal record. So recovery and compaction learn the
+//! content of a segment without reading all of it. If the Seal record is damaged, a scan of the record headers yields
+//! the same rows.
 
 use std::collections::BTreeSet;
 
 use super::Segment;
 use super::format::{HEADER_BYTES, ROW_BYTES, RecordKind, SealRow};
-use super::scan::{Scan, ScannedRecord, command, record_at, scan};
+use super::scan::{Scan, ScannedRecord, read_command, record_at, scan};
 use crate::error::StorageError;
 
 /// The rows of a sealed segment that are readable: from its Seal record, or if that is damaged, from its intact
@@ -23,8 +28,7 @@ pub fn rows_of(scan: &Scan) -> Vec<SealRow> {
 
 fn row_of(record: &ScannedRecord) -> Option<SealRow> {
     let ScannedRecord { header, position } = *record;
-    matches!(header.kind, RecordKind::Entry | RecordKind::Import | RecordKind::Truncate | RecordKind::Repair)
-        .then_some(SealRow { kind: header.kind, id: header.id, position })
+    header.kind.has_seal_row().then_some(SealRow { kind: header.kind, id: header.id, position })
 }
 
 /// The rows in the Seal record; `None` if the segment is not sealed, or the trailer or the Seal record is damaged.
@@ -32,14 +36,14 @@ pub fn read_seal(segment: &Segment) -> Result<Option<Vec<SealRow>>, StorageError
     let Some(offset) = read_trailer(segment)? else { return Ok(None) };
     let seal = record_at(segment, offset)?.filter(|record| record.header.kind == RecordKind::Seal);
     let Some(seal) = seal else { return Ok(None) };
-    let Some(rows) = command(segment, &seal)? else { return Ok(None) };
+    let Some(rows) = read_command(segment, &seal)? else { return Ok(None) };
     Ok(rows.chunks(ROW_BYTES).map(|row| SealRow::decode(&segment.header, row)).collect())
 }
 
-/// The offset of the Seal record according to the trailer.
+/// The offset of the Seal record according to the trailer; `None` if there is no valid trailer.
 pub fn read_trailer(segment: &Segment) -> Result<Option<u64>, StorageError> {
-    let bytes = segment.header.bytes;
-    let trailer = segment.read_around(bytes - HEADER_BYTES as u64, bytes, &mut BTreeSet::new())?;
-    let trailer = trailer.as_slice().try_into().ok();
-    Ok(trailer.and_then(|trailer| segment.header.read_trailer(trailer)).map(u64::from))
+    let end = segment.header.bytes;
+    let bytes = segment.read_around(end - HEADER_BYTES as u64, end, &mut BTreeSet::new())?;
+    let Ok(trailer) = bytes.as_slice().try_into() else { return Ok(None) };
+    Ok(segment.header.read_trailer(trailer).map(u64::from))
 }

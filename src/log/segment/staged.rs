@@ -1,4 +1,7 @@
 //! Encoded records that wait for the next write.
+//!
+//! The writer stages all records of a batch here, and then writes them with one vectored write. Heads, commands and
+//! small bodies are copied into one buffer, the *arena*. Large bodies are not copied, and become slices of their own.
 
 use std::io::IoSlice;
 
@@ -9,16 +12,16 @@ use super::format::{LARGE_BODY_BYTES, Position, RecordHeader, SegmentHeader, enc
 /// Capacity that the arena keeps between batches, in bytes.
 const ARENA_BYTES_KEPT: usize = 1 << 20;
 
-/// Small parts are copied one after the other into the arena; large bodies are kept by reference.
+/// The bytes of consecutive records.
 #[derive(Default)]
 pub struct StagedRecords {
     arena: Vec<u8>,
-    /// Each large body, with its position in the arena.
+    /// Each large body, with the offset in the arena at which it belongs.
     bodies: Vec<(usize, Bytes)>,
 }
 
 impl StagedRecords {
-    /// With the header of a segment as the first bytes.
+    /// Begin with the header of a segment, for the first write to a new segment.
     pub fn with_header(segment: &SegmentHeader) -> StagedRecords {
         StagedRecords { arena: segment.encode().to_vec(), bodies: Vec::new() }
     }
@@ -36,6 +39,7 @@ impl StagedRecords {
         slices
     }
 
+    /// Add a record, with the padding that its position requires.
     pub fn push(
         &mut self,
         segment: &SegmentHeader,
@@ -47,6 +51,7 @@ impl StagedRecords {
         encode_record(segment, position.offset, record, body, &mut self.arena);
         self.arena.extend_from_slice(command);
         self.pad(position.body_at() - position.command_at() - command.len() as u64);
+
         if position.body_bytes >= LARGE_BODY_BYTES {
             self.bodies.push((self.arena.len(), body.clone()))
         } else {

@@ -1,4 +1,8 @@
-//! The files of metadata snapshots.
+//! The files of Raft snapshots: their layout, and how they are written and read.
+//!
+//! A snapshot can be large, so it is streamed as a sequence of opaque *items*, each with a checksum. The first item, the
+//! *meta*, is the caller's description of the snapshot. The header names the last entry that the snapshot covers. The
+//! layout gives the offset and the length of each field:
 //!
 //! ```text
 //! header 64:  0 8 "keelsnap" │ 8 4 format version │ 12 4 zero │ 16 8 term │ 24 8 node │ 32 8 index │ 40 20 zero │ 60 4 CRC32C
@@ -6,9 +10,12 @@
 //! end:        0 4 0xffffffff │ 4 4 CRC32C of 8..20 │ 8 8 items without the meta │ 16 4 CRC32C of all before the end
 //! ```
 //!
-//! A snapshot is written under a temporary name, synced and renamed, and the directory is synced; only then are older
-//! ones removed. A snapshot is opened only after its whole file was verified, so it is read twice, the second time
-//! usually from the page cache.
+//! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under a
+//! temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
+//! removed.
+//!
+//! A snapshot is opened only after its whole file was verified, so it is read twice, the second time usually from the
+//! page cache.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -24,8 +31,13 @@ use crate::space::{rename, retry_when_full};
 /// Largest item, in bytes.
 pub const ITEM_BYTES_MAX: usize = 8 << 20;
 const MAGIC: &[u8; 8] = b"keelsnap";
+/// In place of the length of an item, this marks the end.
 const END: u32 = u32::MAX;
+/// Bytes of the end, with that marker.
 const END_BYTES: u64 = 20;
+/// Bytes of the length and the checksum before an item.
+const ITEM_HEADER_BYTES: usize = 8;
+/// The file is written and read in pieces of at least this size, except for its last piece.
 const BUFFER_BYTES: usize = 1 << 20;
 
 fn snapshot_name(index: u64) -> String {
@@ -67,13 +79,14 @@ fn decode_header(bytes: &[u8]) -> Result<EntryId, HeaderError> {
     }
 }
 
-/// A complete and durable snapshot under a temporary name. If it is dropped before it is placed, its file is removed.
+/// A complete and durable snapshot under a temporary name. If it is dropped before it is published, its file is removed.
 pub struct StagedSnapshot {
     disk: Arc<dyn Disk>,
     temporary: String,
-    what: SnapshotId,
+    id: SnapshotId,
+    /// The size of the file.
     bytes: u64,
-    is_placed: bool,
+    is_published: bool,
 }
 
 /// The identity of a snapshot.
@@ -81,6 +94,7 @@ pub struct StagedSnapshot {
 pub struct SnapshotId {
     /// The last entry that it covers.
     pub last: EntryId,
+    /// The caller's description of the snapshot.
     pub meta: Bytes,
 }
 
@@ -103,19 +117,19 @@ pub fn stage(
     items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
     release: &dyn Fn() -> bool,
 ) -> Result<StagedSnapshot, StorageError> {
-    let io = |operation| {
-        let name = &temporary;
-        move |source| disk.io_error(operation, name, source)
-    };
-    let file = retry_when_full(release, || disk.create(&temporary)).map_err(io("create"))?;
-    // From here on, an error removes the file, which may have filled the disk. So does the next start.
-    let what = SnapshotId { last, meta: meta.clone() };
+    let io = |operation, source| disk.io_error(operation, &temporary, source);
+    let file = retry_when_full(release, || disk.create(&temporary)).map_err(|e| io("create", e))?;
+
+    // From here on, an error drops `staged`, and that removes the file, which may have filled the disk. After a crash,
+    // the next start removes the file.
+    let id = SnapshotId { last, meta: meta.clone() };
     let mut staged =
-        StagedSnapshot { disk: disk.clone(), temporary: temporary.clone(), what, bytes: 0, is_placed: false };
-    let mut output =
-        SnapshotOutput { file: &*file, release, offset: 0, buffer: Vec::with_capacity(BUFFER_BYTES), crc: 0 };
-    write_items(&mut output, last, meta, items, &io("write"))?;
-    file.sync_data().map_err(io("sync"))?;
+        StagedSnapshot { disk: disk.clone(), temporary: temporary.clone(), id, bytes: 0, is_published: false };
+
+    let buffer = Vec::with_capacity(BUFFER_BYTES);
+    let mut output = SnapshotOutput { file: &*file, release, offset: 0, buffer, crc: 0 };
+    write_contents(&mut output, last, meta, items, &|e| io("write", e))?;
+    file.sync_data().map_err(|e| io("sync", e))?;
     staged.bytes = output.offset;
     Ok(staged)
 }
@@ -123,12 +137,12 @@ pub fn stage(
 impl StagedSnapshot {
     /// The last entry that it covers.
     pub fn last(&self) -> EntryId {
-        self.what.last
+        self.id.last
     }
 
     /// The identity of this snapshot.
     pub fn what(&self) -> &SnapshotId {
-        &self.what
+        &self.id
     }
 
     /// The released name.
@@ -137,63 +151,73 @@ impl StagedSnapshot {
         self.publish()
     }
 
-    /// Make it the newest snapshot and remove older ones. Returns its size in bytes.
+    /// Make this the newest snapshot, and remove older ones. Returns its size in bytes.
     pub fn publish(mut self) -> Result<u64, StorageError> {
         let disk = self.disk.clone();
-        let index = self.what.last.index;
-        rename(&*disk, &self.temporary, &snapshot_name(index))
-            .map_err(|e| disk.io_error("rename", &self.temporary, e))?;
-        disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", &snapshot_name(index), e))?;
-        for older in disk.list().map_err(|e| disk.io_error("list", "", e))? {
-            if snapshot_index(&older).is_some_and(|older| older < index) {
-                disk.remove(&older).map_err(|e| disk.io_error("remove", &older, e))?;
+        let index = self.id.last.index;
+        let name = snapshot_name(index);
+        rename(&*disk, &self.temporary, &name).map_err(|e| disk.io_error("rename", &self.temporary, e))?;
+        disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", &name, e))?;
+
+        for other in disk.list().map_err(|e| disk.io_error("list", "", e))? {
+            if snapshot_index(&other).is_some_and(|other_index| other_index < index) {
+                disk.remove(&other).map_err(|e| disk.io_error("remove", &other, e))?;
             }
         }
-        self.is_placed = true;
+        self.is_published = true;
         Ok(self.bytes)
     }
 }
 
 impl Drop for StagedSnapshot {
     fn drop(&mut self) {
-        if !self.is_placed {
+        if !self.is_published {
             let _ = self.disk.remove(&self.temporary);
         }
     }
 }
 
-fn write_items(
+/// Write the header, the meta, the items and the end. `io` wraps the error of a write.
+fn write_contents(
     output: &mut SnapshotOutput<'_>,
     last: EntryId,
     meta: &Bytes,
     items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
     io: &dyn Fn(std::io::Error) -> StorageError,
 ) -> Result<(), StorageError> {
-    output.put(&encode_header(last)).and_then(|()| output.item(meta)).map_err(io)?;
+    output.put(&encode_header(last)).map_err(io)?;
+    output.put_item(meta).map_err(io)?;
+
     let mut count = 0u64;
     for item in items {
-        output.item(&item?).map_err(io)?;
+        output.put_item(&item?).map_err(io)?;
         count += 1;
     }
+
     let mut end = [0; END_BYTES as usize];
     put_u32(&mut end, 0, END);
     put_u64(&mut end, 8, count);
     put_u32(&mut end, 16, output.crc);
-    let crc = crc32c::crc32c(&end[8..]);
-    put_u32(&mut end, 4, crc);
-    output.put(&end).and_then(|()| output.flush()).map_err(io)
+    let end_crc = crc32c::crc32c(&end[8..]);
+    put_u32(&mut end, 4, end_crc);
+    output.put(&end).map_err(io)?;
+    output.flush().map_err(io)
 }
 
+/// A snapshot file that is being written, with a buffer.
 struct SnapshotOutput<'a> {
     file: &'a dyn DiskFile,
+    /// Frees space if the disk is full; see [`retry_when_full`].
     release: &'a dyn Fn() -> bool,
+    /// Where the buffer belongs in the file.
     offset: u64,
     buffer: Vec<u8>,
+    /// The checksum of all bytes so far.
     crc: u32,
 }
 
 impl SnapshotOutput<'_> {
-    fn item(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+    fn put_item(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         if bytes.len() > ITEM_BYTES_MAX {
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "an item exceeds 8 MiB"));
         }
@@ -209,8 +233,7 @@ impl SnapshotOutput<'_> {
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        let (file, offset, buffer) = (self.file, self.offset, &self.buffer);
-        retry_when_full(self.release, || file.write_at(offset, &mut [IoSlice::new(buffer)]))?;
+        retry_when_full(self.release, || self.file.write_at(self.offset, &mut [IoSlice::new(&self.buffer)]))?;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
@@ -219,7 +242,8 @@ impl SnapshotOutput<'_> {
 
 /// The last entry of the newest valid snapshot.
 pub fn newest_snapshot(disk: &dyn Disk) -> Result<Option<EntryId>, StorageError> {
-    Ok(open_newest(disk)?.0.map(|reader| reader.last))
+    let (reader, _skipped) = open_newest(disk)?;
+    Ok(reader.map(|reader| reader.last))
 }
 
 /// The newest valid snapshot, and the first damage that was found in newer ones.
@@ -242,23 +266,27 @@ pub fn open_newest(disk: &dyn Disk) -> Result<(Option<SnapshotReader>, Option<St
 /// The newest snapshot file, not verified, read without the page cache.
 pub fn open_unverified(disk: &dyn Disk) -> Result<Option<SnapshotReader>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
-    names.iter().rfind(|name| is_snapshot(name)).map(|name| SnapshotReader::open_past_cache(disk, name)).transpose()
+    let Some(name) = names.iter().rfind(|name| is_snapshot(name)) else { return Ok(None) };
+    SnapshotReader::open_past_cache(disk, name).map(Some)
 }
 
+/// Read a snapshot once to verify it, and then open it again for the caller.
 fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
-    for item in SnapshotReader::open(disk, name)? {
-        item?;
-    }
+    SnapshotReader::open(disk, name)?.verify()?;
     SnapshotReader::open(disk, name)
 }
 
 /// Streams the items of a snapshot file. The checksum of each item is verified, and that of the whole file before the
 /// end.
 pub struct SnapshotReader {
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
+    /// The caller's description of the snapshot.
     pub meta: Bytes,
     input: SnapshotInput,
+    /// The number of items that were read so far, without the meta.
     items: u64,
+    /// The end or an error was reached.
     ended: bool,
 }
 
@@ -269,6 +297,7 @@ impl std::fmt::Debug for SnapshotReader {
 }
 
 impl SnapshotReader {
+    /// The identity of this snapshot.
     pub fn what(&self) -> SnapshotId {
         SnapshotId { last: self.last, meta: self.meta.clone() }
     }
@@ -282,45 +311,50 @@ impl SnapshotReader {
         SnapshotReader::open_by(disk, name, DiskFile::read_at)
     }
 
-    /// All reads bypass the page cache.
+    /// Like [`open`](Self::open), but all reads bypass the page cache.
     fn open_past_cache(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
         SnapshotReader::open_by(disk, name, DiskFile::read_past_cache)
     }
 
-    fn open_by(disk: &dyn Disk, name: &str, read: Read) -> Result<SnapshotReader, StorageError> {
+    /// Open a snapshot file, and read its header and its meta.
+    fn open_by(disk: &dyn Disk, name: &str, read: ReadFn) -> Result<SnapshotReader, StorageError> {
         let path = disk.path_of(name);
-        let io = |operation| {
-            let file = path.clone();
-            move |source| StorageError::Io { operation, file, source }
-        };
-        let file = disk.open(name).map_err(io("open"))?;
-        let length = file.length().map_err(io("stat"))?;
+        let file = disk.open(name).map_err(|e| disk.io_error("open", name, e))?;
+        let length = file.length().map_err(|e| disk.io_error("stat", name, e))?;
         let mut input =
             SnapshotInput { file, read, path: path.clone(), length, offset: 0, buffer: Bytes::new(), crc: 0 };
+
         let header = input.take(HEADER_BYTES)?;
         let last = decode_header(&header).map_err(|error| error.into_error(path))?;
-        let Some(meta) = input.item()? else { return Err(input.damaged("there is no meta item")) };
+        let Some(meta) = input.take_item()? else { return Err(input.damaged("there is no meta item")) };
         Ok(SnapshotReader { last, meta, input, items: 0, ended: false })
     }
 
     /// Verify the whole file. Returns its size in bytes.
-    pub fn verify(mut self) -> Result<u64, StorageError> {
+    pub fn verify(self) -> Result<u64, StorageError> {
         let bytes = self.input.length;
-        self.try_for_each(|item| item.map(drop))?;
+        for item in self {
+            item?;
+        }
         Ok(bytes)
     }
 
+    /// The next item. After the last item, verifies the end and returns `None`.
     fn read_next(&mut self) -> Result<Option<Bytes>, StorageError> {
-        if let Some(item) = self.input.item()? {
+        if let Some(item) = self.input.take_item()? {
             self.items += 1;
             return Ok(Some(item));
         }
+
         let file_crc = self.input.crc;
         let end = self.input.take(END_BYTES as usize)?;
-        let is_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..])
-            && (get_u64(&end, 8), get_u32(&end, 16)) == (self.items, file_crc)
-            && self.input.remaining() == 0;
-        if is_intact { Ok(None) } else { Err(self.input.damaged("checksum mismatch in the whole snapshot")) }
+        let is_end_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..]);
+        let matches_contents = get_u64(&end, 8) == self.items && get_u32(&end, 16) == file_crc;
+        if is_end_intact && matches_contents && self.input.remaining() == 0 {
+            Ok(None)
+        } else {
+            Err(self.input.damaged("checksum mismatch in the whole snapshot"))
+        }
     }
 }
 
@@ -338,21 +372,24 @@ impl Iterator for SnapshotReader {
 }
 
 /// How a file is read: with or without the page cache.
-type Read = fn(&(dyn DiskFile + 'static), u64, &mut [u8]) -> std::io::Result<()>;
+type ReadFn = fn(&(dyn DiskFile + 'static), u64, &mut [u8]) -> std::io::Result<()>;
 
-/// A file that is read once, from start to end.
+/// A snapshot file that is read once, from start to end, with a buffer.
 struct SnapshotInput {
     file: Arc<dyn DiskFile>,
-    read: Read,
+    read: ReadFn,
     path: String,
     length: u64,
     /// Position in the file of the end of the buffer.
     offset: u64,
+    /// The bytes that were read from the file, but not taken yet.
     buffer: Bytes,
+    /// The checksum of all bytes that were taken so far.
     crc: u32,
 }
 
 impl SnapshotInput {
+    /// The number of bytes that were not taken yet.
     fn remaining(&self) -> u64 {
         self.length - self.offset + self.buffer.len() as u64
     }
@@ -363,20 +400,23 @@ impl SnapshotInput {
     }
 
     /// The next item; `None` at the end marker, which stays in the buffer.
-    fn item(&mut self) -> Result<Option<Bytes>, StorageError> {
-        self.fill(8)?;
-        let (length, crc) = (get_u32(&self.buffer, 0), get_u32(&self.buffer, 4));
+    fn take_item(&mut self) -> Result<Option<Bytes>, StorageError> {
+        self.fill(ITEM_HEADER_BYTES)?;
+        let length = get_u32(&self.buffer, 0);
+        let crc = get_u32(&self.buffer, 4);
         if length == END {
             return Ok(None);
         }
         if length as usize > ITEM_BYTES_MAX {
             return Err(self.damaged("invalid item length"));
         }
-        self.take(8)?;
+
+        self.take(ITEM_HEADER_BYTES)?;
         let item = self.take(length as usize)?;
         if crc32c::crc32c(&item) == crc { Ok(Some(item)) } else { Err(self.damaged("checksum mismatch in an item")) }
     }
 
+    /// Consume the next bytes of the file.
     fn take(&mut self, bytes: usize) -> Result<Bytes, StorageError> {
         self.fill(bytes)?;
         let taken = self.buffer.split_to(bytes);
@@ -392,9 +432,13 @@ impl SnapshotInput {
         if self.remaining() < bytes as u64 {
             return Err(self.damaged("the file is truncated"));
         }
-        let more = (bytes - self.buffer.len()).max(BUFFER_BYTES).min((self.length - self.offset) as usize);
+
+        let missing = bytes - self.buffer.len();
+        let rest_of_file = (self.length - self.offset) as usize;
+        let more = missing.max(BUFFER_BYTES).min(rest_of_file);
         let mut buffer = vec![0; self.buffer.len() + more];
         buffer[..self.buffer.len()].copy_from_slice(&self.buffer);
+
         let read = (self.read)(&*self.file, self.offset, &mut buffer[self.buffer.len()..]);
         read.map_err(|source| match source.raw_os_error() {
             // Reported as damage, because another node can supply the snapshot.

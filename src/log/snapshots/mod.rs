@@ -1,7 +1,13 @@
-//! The snapshots of a log: writing, receiving, opening and verifying them.
+//! The Raft snapshots of a log: writing, receiving, opening and verifying them.
 //!
-//! Only one snapshot is written or placed at a time. The id of the newest one is kept under a separate lock, because
-//! Raft reads it while it applies entries.
+//! A snapshot holds the state at one log index, so that the entries up to there can be purged. It holds no bodies:
+//! those stay in the segments. For example, a node writes a snapshot at entry 1000, and then purges its log up to 1000.
+//! Its next start loads the snapshot, and replays the entries from 1001 on. So a valid snapshot must always cover the
+//! purge point.
+//!
+//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]). Only one
+//! snapshot is published at a time. The id of the newest one is kept under a separate lock, because Raft reads it while
+//! it applies entries.
 
 pub mod file;
 
@@ -16,7 +22,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 impl Log {
-    /// Write a metadata snapshot: `meta`, then the items, each at most 8 MiB of opaque bytes. The items are streamed to
+    /// Write a Raft snapshot: `meta`, then the items, each at most 8 MiB of opaque bytes. The items are streamed to
     /// one checksummed file, which is synced and renamed into place; then older snapshots are removed.
     pub fn write_snapshot(
         &self,
@@ -25,7 +31,8 @@ impl Log {
         items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
     ) -> Result<(), StorageError> {
         let _one_at_a_time = self.runner.snapshot_lock.lock();
-        self.publish(self.stage(file::own_name(last), last, &meta, items)?)
+        let staged = self.stage(file::own_name(last), last, &meta, items)?;
+        self.publish(staged)
     }
 
     /// Like [`write_snapshot`](Self::write_snapshot), but without the rename: for a snapshot from another node, so that
@@ -39,7 +46,7 @@ impl Log {
         self.stage(file::received_name(last), last, &meta, items)
     }
 
-    /// Make a staged snapshot the newest one.
+    /// Publish a staged snapshot, which makes it the newest one.
     pub fn place_snapshot(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
         let _one_at_a_time = self.runner.snapshot_lock.lock();
         self.publish(staged)
@@ -55,14 +62,21 @@ impl Log {
         file::stage(&self.shared.disk, temporary, last, meta, items, &|| self.shared.delete_spare())
     }
 
+    /// Publish a snapshot, and remember its id and size. The caller holds the snapshot lock.
     fn publish(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
-        let what = staged.what().clone();
-        let placed = staged.publish();
+        let id = staged.what().clone();
+        let published = staged.publish();
+
+        // After an error, the id stays unknown, so that the next use reads the files.
         let mut newest = self.runner.newest_snapshot.lock();
-        // One that was staged long ago may be older than the newest.
-        let newer = newest.take().filter(|known| known.last.index > what.last.index);
-        *newest = placed.is_ok().then(|| newer.unwrap_or(what));
-        self.shared.snapshot_bytes.store(placed?, Ordering::Relaxed);
+        let previous = newest.take();
+        let bytes = published?;
+        *newest = match previous {
+            // A snapshot that was staged long ago may be older than the newest one.
+            Some(previous) if previous.last.index > id.last.index => Some(previous),
+            _ => Some(id),
+        };
+        self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }
 
@@ -78,12 +92,13 @@ impl Log {
 
     fn newest_file(&self) -> Option<Arc<dyn DiskFile>> {
         let names = self.shared.disk.list().ok()?;
-        self.shared.disk.open(names.iter().rfind(|name| file::is_snapshot(name))?).ok()
+        let name = names.iter().rfind(|name| file::is_snapshot(name))?;
+        self.shared.disk.open(name).ok()
     }
 
-    /// The id of the newest snapshot, usually from memory, without waiting for one that is being written or read. Reads
-    /// the file, like [`open_snapshot`](Self::open_snapshot), if none was opened or written yet, or if it was found
-    /// damaged.
+    /// The id of the newest snapshot. It usually comes from memory, without waiting for a snapshot that is being written
+    /// or read. If no snapshot was opened or written yet, or if the newest was found damaged, this reads the file like
+    /// [`open_snapshot`](Self::open_snapshot).
     pub fn newest_snapshot(&self) -> Result<Option<SnapshotId>, StorageError> {
         let known = self.runner.newest_snapshot.lock().clone();
         match known {
@@ -97,6 +112,8 @@ impl Log {
     pub fn open_snapshot(&self) -> Result<Option<SnapshotReader>, StorageError> {
         let _not_while_written = self.runner.snapshot_lock.lock();
         let opened = file::open_newest(&*self.shared.disk);
+
+        // Remember the id only if no newer snapshot was skipped as damaged.
         *self.runner.newest_snapshot.lock() = match &opened {
             Ok((Some(reader), None)) => Some(reader.what()),
             _ => None,
@@ -105,9 +122,11 @@ impl Log {
         if let Some(reader) = &reader {
             self.shared.snapshot_bytes.store(reader.bytes(), Ordering::Relaxed);
         }
+
         let purged = self.shared.memory.lock().index.purged.map(|purged| purged.index);
+        let covered = reader.as_ref().map(|reader| reader.last.index);
         match skipped {
-            Some(damaged) if reader.as_ref().map(|reader| reader.last.index) < purged => Err(damaged),
+            Some(damaged) if covered < purged => Err(damaged),
             _ => Ok(reader),
         }
     }
@@ -115,12 +134,14 @@ impl Log {
     /// The highest index up to which this directory holds everything: the last entry of the log or of the newest
     /// snapshot. The snapshot may be ahead of the log if the process ended before it recorded the purge.
     pub fn reach(&self) -> u64 {
-        let snapshot = self.newest_snapshot().ok().flatten().map(|snapshot| snapshot.last.index);
-        self.state().last.map(|id| id.index).max(snapshot).unwrap_or(0)
+        let snapshot_end = self.newest_snapshot().ok().flatten().map(|snapshot| snapshot.last.index);
+        let log_end = self.state().last.map(|id| id.index);
+        log_end.max(snapshot_end).unwrap_or(0)
     }
 
-    /// An error if the newest snapshot does not cover the purge point of the log, because the file that did is missing.
-    /// `purged` must have been read before `newest`.
+    /// An error if the newest snapshot does not cover the purge point, which means that a snapshot file is missing.
+    /// `newest` is the last entry of that snapshot. The caller must have read `purged` first: otherwise a new snapshot
+    /// and a purge between the two reads would look like a missing file.
     pub fn check_coverage(&self, purged: Option<EntryId>, newest: Option<EntryId>) -> Result<(), StorageError> {
         let purged = purged.map(|purged| purged.index);
         if newest.map(|newest| newest.index) >= purged {
@@ -137,9 +158,14 @@ impl Log {
             let _not_while_written = self.runner.snapshot_lock.lock();
             file::open_unverified(&*self.shared.disk)
         };
-        let verified = newest.and_then(|newest| newest.map_or(Ok(0), SnapshotReader::verify));
+        let verified = match newest {
+            Ok(Some(reader)) => reader.verify(),
+            Ok(None) => Ok(0),
+            Err(error) => Err(error),
+        };
         if verified.is_err() {
-            self.runner.newest_snapshot.lock().take();
+            // The next use must check the file again.
+            *self.runner.newest_snapshot.lock() = None;
         }
         verified
     }

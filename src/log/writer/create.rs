@@ -1,4 +1,7 @@
 //! Creates the files of new segments.
+//!
+//! Recovery needs the header and the State record of the newest segment. So a new segment is written and synced under
+//! another name, and only then renamed. A crash leaves either no new segment, or one that begins correctly.
 
 use std::io;
 use std::sync::Arc;
@@ -13,8 +16,8 @@ use crate::segment::staged::StagedRecords;
 use crate::segment::{IndexBounds, Segment, segment_name};
 use crate::space::{allocate, rename};
 
-/// Create a segment, from a spare if there is one. Header and State record are durable before the file gets its name.
-/// Returns the segment and the offset of its next record.
+/// Create a segment, from a spare if there is one. Its State record contains `recorded`. Returns the segment and the
+/// offset of its next record.
 pub fn create_segment(
     disk: &dyn Disk,
     options: &Options,
@@ -23,22 +26,37 @@ pub fn create_segment(
     recorded: &RecordedState,
 ) -> Result<(Arc<Segment>, u64), StorageError> {
     let name = segment_name(sequence);
-    let path = disk.path_of(&name);
-    let io = |operation| {
-        let file = path.clone();
-        move |source| StorageError::Io { operation, file, source }
-    };
+    let io = |operation, source| disk.io_error(operation, &name, source);
     let header = SegmentHeader {
         sequence,
         salt: salt(options.seed, sequence),
         bytes: options.segment_bytes,
         next_index: recorded.last.map_or(0, |last| last.index + 1),
     };
-    let (file, temporary) = open_file(disk, spare, sequence).map_err(io("create"))?;
-    allocate(&*file, header.bytes).map_err(io("allocate"))?;
+
+    let (file, temporary) = open_file(disk, spare, sequence).map_err(|e| io("create", e))?;
+    allocate(&*file, header.bytes).map_err(|e| io("allocate", e))?;
+
+    let (staged, end) = stage_beginning(&header, recorded);
+    file.write_at(0, &mut staged.slices()).map_err(|e| io("write", e))?;
+    file.sync_data().map_err(|e| io("sync", e))?;
+
+    rename(disk, &temporary, &name).map_err(|e| io("rename", e))?;
+    disk.sync_dir().map_err(|e| io("sync the directory of", e))?;
+
+    let segment = Segment { header, file, path: disk.path_of(&name), bounds: IndexBounds::default() };
+    Ok((Arc::new(segment), end))
+}
+
+/// Encode the header and the State record of a segment. Also returns the offset at which they end.
+fn stage_beginning(header: &SegmentHeader, recorded: &RecordedState) -> (StagedRecords, u64) {
     let command = recorded.encode();
-    let position =
-        Position { segment: sequence, offset: HEADER_BYTES as u32, command_bytes: command.len() as u32, body_bytes: 0 };
+    let position = Position {
+        segment: header.sequence,
+        offset: HEADER_BYTES as u32,
+        command_bytes: command.len() as u32,
+        body_bytes: 0,
+    };
     let record = RecordHeader {
         kind: RecordKind::State,
         id: NO_ID,
@@ -48,20 +66,16 @@ pub fn create_segment(
         body_bytes: 0,
         command_crc: crc32c::crc32c(&command),
     };
-    let mut staged = StagedRecords::with_header(&header);
-    staged.push(&header, &position, &record, &command, &Bytes::new());
-    file.write_at(0, &mut staged.slices()).map_err(io("write"))?;
-    file.sync_data().map_err(io("sync"))?;
-    rename(disk, &temporary, &name).map_err(io("rename"))?;
-    disk.sync_dir().map_err(io("sync the directory of"))?;
-    Ok((Arc::new(Segment { header, file, path, bounds: IndexBounds::default() }), position.end()))
+    let mut staged = StagedRecords::with_header(header);
+    staged.push(header, &position, &record, &command, &Bytes::new());
+    (staged, position.end())
 }
 
 /// The file that will become the segment, and its name until then.
 fn open_file(disk: &dyn Disk, spare: Option<String>, sequence: u32) -> io::Result<(Arc<dyn DiskFile>, String)> {
     if let Some(spare) = spare {
         match disk.open(&spare) {
-            // An owner who needs space may have deleted the spare, because its name says that it is free.
+            // An operator who needs space may have deleted the spare, because its name ends in `.free`.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             opened => return Ok((opened?, spare)),
         }
@@ -70,7 +84,7 @@ fn open_file(disk: &dyn Disk, spare: Option<String>, sequence: u32) -> io::Resul
     Ok((disk.create(&temporary)?, temporary))
 }
 
-/// The salt of a segment, derived from the seed of this opening with the finalizer of splitmix64.
+/// The salt of a segment, derived from [`Options::seed`] with the finalizer of splitmix64.
 fn salt(seed: u64, sequence: u32) -> u64 {
     let mut x = seed.wrapping_add((sequence as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

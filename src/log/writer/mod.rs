@@ -1,7 +1,22 @@
-//! The writer: it takes everything that is queued, writes it with one vectored write, syncs once, and then calls the
-//! callbacks in order.
+//! The writer: turns the queued jobs into records of the active segment, and makes them durable.
 //!
-//! After an error, nothing of the batch is acknowledged, no file is written again, and every later call fails.
+//! A sync is slow, so the writer takes all queued jobs as one *batch*. For example, the entries 41 and 42 are queued,
+//! each with a callback. The writer
+//!
+//! 1. *stages* both records: it encodes them in memory,
+//! 2. *flushes* them to the file with one vectored write,
+//! 3. syncs the file,
+//! 4. enters their positions in the index, and calls the callbacks in order.
+//!
+//! Each record says how far the segment was synced when the record was written. By that, recovery tells corruption from
+//! a torn write. So the next batch proves that entries 41 and 42 were durable. If no batch follows, the writer appends a
+//! *mark* for that purpose: a small record that also holds the committed point.
+//!
+//! Invariants:
+//!
+//! * A callback reports success only after everything that was queued before it is synced.
+//! * A new segment is written only after all of the previous one is durable.
+//! * After an error, nothing of the batch is acknowledged, no file is written again, and every later call fails.
 
 pub mod create;
 mod zeros;
@@ -16,54 +31,70 @@ use keelfs_base::bugs::{self, Bug};
 use super::entry::EntryId;
 use super::error::StorageError;
 use super::memory::index::BodyPosition;
-use super::memory::queue::{Batch, Done, Job, Memory, Shared, Work};
+use super::memory::queue::{Batch, Done, Job, Memory, SYNC_TIMING, Shared, Work};
 use super::segment::Segment;
 use super::segment::format::{
-    HEADER_BYTES, NO_ID, Position, ROW_BYTES, RecordHeader, RecordKind, RecordedState, SealRow, encode_id,
+    HEADER_BYTES, KEEPS_NOTHING, NO_ID, Position, ROW_BYTES, RecordHeader, RecordKind, RecordedState, SealRow,
+    encode_id,
 };
 use super::segment::staged::StagedRecords;
 use create::create_segment;
 use zeros::Zeros;
 
+/// Appends to the log. A log has one writer, and the offsets in it refer to the active segment.
 pub struct Writer {
     shared: Arc<Shared>,
+    /// The active segment.
     segment: Arc<Segment>,
     /// Offset of the next record.
     end: u64,
     /// Everything below this offset is durable.
     synced: u64,
-    /// The largest `durable` position in a record of this segment.
-    marked: u64,
+    /// The written records prove that everything below this offset is durable.
+    proven: u64,
+    /// The number of control records in the segment.
     controls: u32,
-    /// The rows of the next Seal record.
+    /// The rows for the Seal record of the segment.
     rows: Vec<SealRow>,
+    /// The state after all staged and written records. The next segment begins with it.
     recorded: RecordedState,
     staged: StagedRecords,
     zeros: Zeros,
 }
 
-/// Where the writer continues after recovery.
+/// Where the writer continues after recovery. The fields mean the same as in [`Writer`].
 pub struct Tail {
     pub segment: Arc<Segment>,
     pub end: u64,
-    pub marked: u64,
+    pub proven: u64,
     pub controls: u32,
     pub rows: Vec<SealRow>,
     pub recorded: RecordedState,
 }
 
-/// What a batch contains. The index learns the positions when the batch is durable.
+impl Tail {
+    /// The tail of a new segment, which holds only its State record. That record ends at `end`.
+    pub fn of_new_segment(segment: Arc<Segment>, end: u64, recorded: RecordedState) -> Tail {
+        Tail { segment, end, proven: end, controls: 1, rows: Vec::new(), recorded }
+    }
+}
+
+/// What remains to be done for a job when its batch is durable.
 enum Completion {
+    /// Enter the position of an entry in the index.
     Entry { index: u64, serial: u64, position: Position },
+    /// Enter the position of an imported body in the index.
     Import { index: u64, serial: u64, position: Position },
+    /// Call a callback.
     Done(Done),
 }
 
 impl Writer {
     pub fn new(shared: Arc<Shared>, tail: Tail) -> Writer {
-        let Tail { segment, end, marked, controls, rows, recorded } = tail;
-        let (staged, zeros) = Default::default();
-        Writer { shared, segment, end, synced: end, marked, controls, rows, recorded, staged, zeros }
+        let Tail { segment, end, proven, controls, rows, recorded } = tail;
+        let staged = StagedRecords::default();
+        let zeros = Zeros::default();
+        Writer { shared, segment, end, synced: end, proven, controls, rows, recorded, staged, zeros }
     }
 
     /// Work until the log is closed or fails. A panic, for example of a callback, fails the log like a failed write, so
@@ -71,19 +102,18 @@ impl Writer {
     pub fn run(mut self) {
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.serve()));
         if ended.is_err() {
-            let (operation, file) = ("run the writer of", self.shared.disk.path_of(""));
             let source = std::io::Error::other("the thread panicked");
-            self.fail(StorageError::Io { operation, file, source }, Vec::new(), Vec::new());
+            let error = StorageError::Io { operation: "run the writer of", file: self.shared.disk.path_of(""), source };
+            self.fail(error, Vec::new(), Vec::new());
         }
     }
 
     fn serve(&mut self) {
         loop {
-            let (work, closing) = match self.shared.next_work(self.is_unmarked()) {
-                Work::Close(committed) => (Work::Mark(committed), true),
-                work => (work, false),
-            };
-            if !self.step(work) || closing {
+            let work = self.shared.next_work(self.has_unproven_sync());
+            let is_closing = matches!(work, Work::Close(_));
+            let has_succeeded = self.step(work);
+            if is_closing || !has_succeeded {
                 return;
             }
         }
@@ -94,43 +124,57 @@ impl Writer {
         if self.shared.memory.lock().failed.is_some() {
             return false;
         }
-        match self.shared.poll_work(self.is_unmarked()) {
+        match self.shared.poll_work(self.has_unproven_sync()) {
             Some(work) => self.step(work),
             None => false,
         }
     }
 
-    fn is_unmarked(&self) -> bool {
-        self.synced > self.marked
+    /// Whether the last sync went further than any written record says.
+    fn has_unproven_sync(&self) -> bool {
+        self.synced > self.proven
     }
 
+    /// Do one piece of work. False if it has failed, and the log with it.
     fn step(&mut self, work: Work) -> bool {
         match work {
             Work::Batch(batch) => self.write_batch(batch),
-            Work::Mark(committed) | Work::Close(committed) => match self.write_mark(committed) {
-                Ok(()) => true,
-                Err(error) => self.fail(error, Vec::new(), Vec::new()),
-            },
-        }
-    }
-
-    fn write_batch(&mut self, batch: Batch) -> bool {
-        let mut written = Vec::with_capacity(batch.jobs.len());
-        let unsynced = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
-        let mut jobs = batch.jobs.into_iter();
-        while let Some(job) = jobs.next() {
-            match self.write_job(job) {
-                Ok(one) => written.extend(one),
-                Err(error) => return self.fail(error, written, jobs.collect()),
+            Work::Mark(committed) | Work::Close(committed) => {
+                if let Err(error) = self.write_mark(committed) {
+                    self.fail(error, Vec::new(), Vec::new());
+                    return false;
+                }
+                true
             }
         }
-        let finished = if unsynced { self.flush() } else { self.finish_batch(batch.committed) };
-        match finished {
-            Ok(()) => self.complete(written),
-            Err(error) => self.fail(error, written, Vec::new()),
-        }
     }
 
+    /// Write and sync a batch, and call its callbacks. False if it has failed, and the log with it.
+    fn write_batch(&mut self, batch: Batch) -> bool {
+        let skips_sync = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
+
+        let mut completions = Vec::with_capacity(batch.jobs.len());
+        let mut jobs = batch.jobs.into_iter();
+        while let Some(job) = jobs.next() {
+            match self.put_job(job) {
+                Ok(completion) => completions.extend(completion),
+                Err(error) => {
+                    self.fail(error, completions, jobs.collect());
+                    return false;
+                }
+            }
+        }
+
+        let finished = if skips_sync { self.flush() } else { self.finish_batch(batch.committed) };
+        if let Err(error) = finished {
+            self.fail(error, completions, Vec::new());
+            return false;
+        }
+        self.complete(completions);
+        true
+    }
+
+    /// Make the staged records durable, together with a mark if the committed point has moved.
     fn finish_batch(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if committed != self.recorded.committed {
             self.put_mark(committed)?;
@@ -142,7 +186,8 @@ impl Writer {
         self.sync()
     }
 
-    fn write_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
+    /// Stage the record of a job. Returns what remains to be done after the sync, if anything.
+    fn put_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
         match job {
             Job::Entry { id, serial, command, body } => {
                 let position = self.put(RecordKind::Entry, id, &command, &body)?;
@@ -163,7 +208,7 @@ impl Writer {
                 Ok(None)
             }
             Job::Truncate { last } => {
-                let id = last.unwrap_or(EntryId { index: u64::MAX, ..NO_ID });
+                let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
                 self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
                 self.recorded.last = last;
                 Ok(None)
@@ -171,7 +216,10 @@ impl Writer {
             Job::Purge { upto } => {
                 self.put(RecordKind::Purge, NO_ID, &encode_id(Some(upto)), &Bytes::new())?;
                 self.recorded.purged = Some(upto);
-                self.recorded.last = self.recorded.last.filter(|last| last.index > upto.index).or(Some(upto));
+                // If the purge leaves no entry, the log continues after the purge point.
+                if self.recorded.last.is_none_or(|last| last.index <= upto.index) {
+                    self.recorded.last = Some(upto);
+                }
                 Ok(None)
             }
             Job::Done(done) => Ok(Some(Completion::Done(done))),
@@ -180,15 +228,16 @@ impl Writer {
 
     /// Stage one record. If the segment is full, continue in the next one.
     fn put(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
-        if !self.fits(&self.position(command, body)) {
-            self.roll()?;
+        if !self.fits(&self.next_position(command, body)) {
+            self.roll_over()?;
         }
-        let position = self.position(command, body);
+        let position = self.next_position(command, body);
         if !self.fits(&position) {
             return Err(self.segment.io("write", std::io::Error::other("the record is larger than a segment")));
         }
+
         self.stage(kind, id, position, command, body);
-        if matches!(kind, RecordKind::Entry | RecordKind::Import | RecordKind::Truncate | RecordKind::Repair) {
+        if kind.has_seal_row() {
             let row = SealRow { kind, id, position };
             self.segment.bounds.add(&row);
             self.rows.push(row);
@@ -196,7 +245,8 @@ impl Writer {
         Ok(position)
     }
 
-    fn position(&self, command: &[u8], body: &Bytes) -> Position {
+    /// The position that a record with this content would get at the end of the segment.
+    fn next_position(&self, command: &[u8], body: &Bytes) -> Position {
         Position {
             segment: self.segment.header.sequence,
             offset: self.end as u32,
@@ -205,13 +255,15 @@ impl Writer {
         }
     }
 
-    /// Whether there is space for this record and for the Seal record after it.
+    /// Whether there is space for this record, and for the Seal record and the trailer after it.
     fn fits(&self, position: &Position) -> bool {
-        let rows = (self.rows.len() + 1) * ROW_BYTES;
-        let seal = (position.end() + (HEADER_BYTES + rows) as u64).next_multiple_of(HEADER_BYTES as u64);
-        seal + HEADER_BYTES as u64 <= self.segment.header.bytes
+        let seal_bytes = HEADER_BYTES + (self.rows.len() + 1) * ROW_BYTES;
+        let seal_end = (position.end() + seal_bytes as u64).next_multiple_of(HEADER_BYTES as u64);
+        let trailer_end = seal_end + HEADER_BYTES as u64;
+        trailer_end <= self.segment.header.bytes
     }
 
+    /// Encode a record for the next flush. The caller has made sure that it fits.
     fn stage(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
         self.controls += kind.is_control() as u32;
         let record = RecordHeader {
@@ -227,31 +279,30 @@ impl Writer {
         self.end = position.end();
     }
 
-    /// Write the staged records, which end at `end`.
+    /// Write the staged records to the file, without a sync. They end at `self.end`.
     fn flush(&mut self) -> Result<(), StorageError> {
         let mut slices = self.staged.slices();
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
         if bytes > 0 {
             let from = self.end - bytes as u64;
             self.segment.file.write_at(from, &mut slices).map_err(|e| self.segment.io("write", e))?;
-            self.marked = self.synced;
+            self.proven = self.synced;
         }
         drop(slices);
         self.staged.clear();
         Ok(())
     }
 
+    /// Make the flushed records durable.
     fn sync(&mut self) -> Result<(), StorageError> {
-        if self.synced < self.end {
-            if bugs::is_enabled(Bug::AcknowledgeBeforeSync) {
-                self.synced = self.end;
-                return Ok(());
-            }
-            let timed = self.shared.syncs.begin(0);
-            self.segment.file.sync_data().map_err(|e| self.segment.io("sync", e))?;
-            drop(timed);
-            self.synced = self.end;
+        if self.synced >= self.end {
+            return Ok(());
         }
+        if !bugs::is_enabled(Bug::AcknowledgeBeforeSync) {
+            let _timer = self.shared.syncs.begin(SYNC_TIMING);
+            self.segment.file.sync_data().map_err(|e| self.segment.io("sync", e))?;
+        }
+        self.synced = self.end;
         Ok(())
     }
 
@@ -261,10 +312,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Record how far the log is durable. Not synced, because recovery does not depend on it: it only proves that
-    /// damage before this point is corruption and not a torn write.
+    /// Record how far the log is durable and committed, unless the records say so already. The mark is not synced,
+    /// because recovery does not depend on it: it only proves that earlier damage is corruption and not a torn write.
     fn write_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
-        if self.is_unmarked() || committed != self.recorded.committed {
+        if self.has_unproven_sync() || committed != self.recorded.committed {
             self.put_mark(committed)?;
             self.flush()?;
         }
@@ -272,82 +323,123 @@ impl Writer {
     }
 
     /// Seal this segment and continue in the next one, which is written only after all of this one is durable.
-    fn roll(&mut self) -> Result<(), StorageError> {
+    fn roll_over(&mut self) -> Result<(), StorageError> {
+        self.seal()?;
+        self.begin_next_segment()
+    }
+
+    /// Write the staged records, the Seal record and the trailer, and sync the segment.
+    fn seal(&mut self) -> Result<(), StorageError> {
         self.flush()?;
-        let seal = self.end as u32;
-        let mut rows = Vec::with_capacity(self.rows.len() * ROW_BYTES);
-        self.rows.drain(..).for_each(|row| row.encode(&mut rows));
-        let position = self.position(&rows, &Bytes::new());
-        self.stage(RecordKind::Seal, NO_ID, position, &rows, &Bytes::new());
+
+        let seal_offset = self.end as u32;
+        let mut encoded_rows = Vec::with_capacity(self.rows.len() * ROW_BYTES);
+        for row in self.rows.drain(..) {
+            row.encode(&mut encoded_rows);
+        }
+        let position = self.next_position(&encoded_rows, &Bytes::new());
+        self.stage(RecordKind::Seal, NO_ID, position, &encoded_rows, &Bytes::new());
         self.flush()?;
-        // Before the trailer gives a truncated file its length back.
+
+        // Somebody may have deleted or truncated the file. Check now: the trailer restores the length of the file, and
+        // would hide a truncation.
         let loss = self.segment.loss().unwrap_or_default();
-        let trailer = self.segment.header.trailer(seal);
-        let at = self.segment.header.bytes - HEADER_BYTES as u64;
-        let written = self.segment.file.write_at(at, &mut [IoSlice::new(&trailer)]);
+
+        let trailer = self.segment.header.trailer(seal_offset);
+        let trailer_at = self.segment.header.bytes - HEADER_BYTES as u64;
+        let written = self.segment.file.write_at(trailer_at, &mut [IoSlice::new(&trailer)]);
         written.map_err(|e| self.segment.io("write", e))?;
         self.sync()?;
+
         if let Some(loss) = loss {
             // The descriptor stays open, because it may be the only way to the data.
             self.shared.memory.lock().lost_before_seal.insert(self.segment.header.sequence, loss);
         } else {
             self.segment.release();
         }
+        Ok(())
+    }
+
+    /// Create the next segment, and make it the active one.
+    fn begin_next_segment(&mut self) -> Result<(), StorageError> {
         let (spare, creating) = self.shared.take_spare();
-        let was_spare = u64::from(spare.is_some());
+        let uses_spare = spare.is_some();
         let sequence = self.segment.header.sequence + 1;
         let (segment, end) = create_segment(&*self.shared.disk, &self.shared.options, spare, sequence, &self.recorded)?;
         drop(creating);
+
         let mut memory = self.shared.memory.lock();
         memory.active = sequence;
         memory.active_free_bytes = segment.free_bytes(end, 0);
-        memory.segments_in_progress -= was_spare;
+        if uses_spare {
+            memory.segments_in_progress -= 1;
+        }
         memory.segments.insert(sequence, segment.clone());
-        (self.segment, self.end, self.synced, self.marked, self.controls) = (segment, end, end, end, 1);
+
+        // The new segment holds only its State record, which is a control record and is durable.
+        self.segment = segment;
+        self.end = end;
+        self.synced = end;
+        self.proven = end;
+        self.controls = 1;
         self.zeros = Zeros::default();
         Ok(())
     }
 
-    /// After the sync: publish the positions of the records, then call the callbacks.
-    fn complete(&mut self, written: Vec<Completion>) -> bool {
+    /// After the sync: publish the positions of the records, then call the callbacks without the lock.
+    fn complete(&mut self, completions: Vec<Completion>) {
         let mut memory = self.shared.memory.lock();
-        let mut calls = Vec::new();
-        for one in written {
-            match one {
-                Completion::Entry { index, serial, position } => entry_durable(&mut memory, index, serial, position),
-                Completion::Import { index, serial, position } => import_durable(&mut memory, index, serial, position),
-                Completion::Done(done) => calls.push(done),
+        let mut callbacks = Vec::new();
+        for completion in completions {
+            match completion {
+                Completion::Entry { index, serial, position } => complete_entry(&mut memory, index, serial, position),
+                Completion::Import { index, serial, position } => complete_import(&mut memory, index, serial, position),
+                Completion::Done(done) => callbacks.push(done),
             }
         }
         memory.cache.evict();
         memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
         memory.batch_segment = self.segment.header.sequence;
         drop(memory);
-        calls.into_iter().for_each(|done| done(Ok(())));
-        true
+
+        for done in callbacks {
+            done(Ok(()));
+        }
     }
 
-    /// Close the log for writing, and pass the error to all callbacks in order.
-    fn fail(&mut self, error: StorageError, written: Vec<Completion>, rest: Vec<Job>) -> bool {
+    /// Close the log for writing, and pass the error to all callbacks in order. `completions` are from the jobs of the
+    /// batch that were staged already, and `unstaged` is the rest of the batch.
+    fn fail(&mut self, error: StorageError, completions: Vec<Completion>, unstaged: Vec<Job>) {
         tracing::error!(%error, "the log failed and is closed for writing");
         let error = Arc::new(error);
+
         let mut memory = self.shared.memory.lock();
         memory.failed = Some(error.clone());
         let queued = memory.drain();
         let on_failure = std::mem::take(&mut memory.on_failure);
         drop(memory);
-        let waiting =
-            written.into_iter().filter_map(|one| if let Completion::Done(done) = one { Some(done) } else { None });
-        let later =
-            rest.into_iter().chain(queued).filter_map(|job| if let Job::Done(done) = job { Some(done) } else { None });
-        waiting.chain(later).for_each(|done| done(Err(error.clone())));
-        on_failure.into_iter().for_each(|call| call(error.clone()));
-        false
+
+        for completion in completions {
+            if let Completion::Done(done) = completion {
+                done(Err(error.clone()));
+            }
+        }
+        for job in unstaged.into_iter().chain(queued) {
+            if let Job::Done(done) = job {
+                done(Err(error.clone()));
+            }
+        }
+        for callback in on_failure {
+            callback(error.clone());
+        }
     }
 }
 
-fn entry_durable(memory: &mut Memory, index: u64, serial: u64, position: Position) {
-    if memory.cache.set_durable(index, serial) {
+/// Note that an entry is durable at `position`. If the entry was truncated or replaced while it was queued, the written
+/// body is dead.
+fn complete_entry(memory: &mut Memory, index: u64, serial: u64, position: Position) {
+    let is_current = memory.cache.set_durable(index, serial);
+    if is_current {
         memory.index.entry_written(index, position);
         memory.durable_next = memory.durable_next.max(index + 1);
     } else if position.body_bytes > 0 {
@@ -355,8 +447,11 @@ fn entry_durable(memory: &mut Memory, index: u64, serial: u64, position: Positio
     }
 }
 
-fn import_durable(memory: &mut Memory, index: u64, serial: u64, position: Position) {
-    if memory.imports.get(&index).is_some_and(|(newest, _)| *newest == serial) {
+/// Note that an import is durable at `position`. If a newer import of that index was queued meanwhile, the written body
+/// is dead.
+fn complete_import(memory: &mut Memory, index: u64, serial: u64, position: Position) {
+    let is_current = memory.imports.get(&index).is_some_and(|queued| queued.serial == serial);
+    if is_current {
         memory.imports.remove(&index);
         memory.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
     } else {

@@ -1,8 +1,10 @@
-//! Zeros ahead of small records.
+//! Writes zeros ahead of small records, which makes their syncs faster.
 //!
 //! The blocks of a segment are allocated, but not written. The first sync of such a block also writes the file system's
 //! metadata, usually through its journal. PostgreSQL fills whole segments with zeros for that reason; here that would
-//! write every large file twice. So zeros precede only a run of small batches, in proportion to its length.
+//! write every large file twice. So the writer writes zeros only during a *run* of small batches, and in proportion to
+//! the run's length. For example, after 4 KiB of small batches it writes 16 KiB of zeros. One sync then updates the
+//! metadata of all those blocks, and the next batches only overwrite data.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -12,36 +14,43 @@ use crate::segment::Segment;
 
 /// A larger batch ends a run.
 const SMALL_BATCH_BYTES: u64 = 32 << 10;
-/// The zeros that are written at once are at most so many times the bytes of the run, …
+/// The bytes of zeros that are written at once, as a multiple of the bytes of the run.
 const AHEAD_FACTOR: u64 = 4;
-/// … and within these limits.
-const AHEAD_BYTES: Range<u64> = 16 << 10..256 << 10;
+/// Fewer zeros than this are not written at all.
+const AHEAD_BYTES_MIN: u64 = 16 << 10;
+/// The most zeros that are written at once.
+const AHEAD_BYTES_MAX: u64 = 256 << 10;
 const BLOCK_BYTES: usize = 4096;
 
-/// For one segment.
+/// Tracks the current run and the written zeros of one segment.
 #[derive(Default)]
 pub struct Zeros {
     /// Bytes of the small batches since the last large one.
-    run: u64,
-    /// Zeros were written up to here.
+    run_bytes: u64,
+    /// Zeros were written up to this offset.
     end: u64,
 }
 
 impl Zeros {
-    /// This range of the segment is about to be synced, and nothing after it is in use.
+    /// Write zeros after `batch` if the earlier zeros are used up. `batch` is the range of the segment that is about to
+    /// be synced; nothing after it may be in use.
     pub fn write_ahead(&mut self, segment: &Segment, batch: Range<u64>) -> Result<(), StorageError> {
-        let bytes = batch.end - batch.start;
-        self.run = if bytes <= SMALL_BATCH_BYTES { self.run + bytes } else { 0 };
-        let ahead = (AHEAD_FACTOR * self.run).min(AHEAD_BYTES.end);
-        if batch.end <= self.end || ahead < AHEAD_BYTES.start {
+        let batch_bytes = batch.end - batch.start;
+        self.run_bytes = if batch_bytes <= SMALL_BATCH_BYTES { self.run_bytes + batch_bytes } else { 0 };
+        let ahead_bytes = (AHEAD_FACTOR * self.run_bytes).min(AHEAD_BYTES_MAX);
+        if batch.end <= self.end || ahead_bytes < AHEAD_BYTES_MIN {
             return Ok(());
         }
+
         let from = batch.end.next_multiple_of(BLOCK_BYTES as u64);
-        let blocks = ahead.min(segment.header.bytes.saturating_sub(from)) / BLOCK_BYTES as u64;
+        let rest_of_segment = segment.header.bytes.saturating_sub(from);
+        let blocks = ahead_bytes.min(rest_of_segment) / BLOCK_BYTES as u64;
         self.end = from + blocks * BLOCK_BYTES as u64;
-        // One by one: a large write gets one large folio in the page cache, which each sync would have to search.
-        (from..self.end).step_by(BLOCK_BYTES).try_for_each(|at| {
-            segment.file.write_at(at, &mut [IoSlice::new(&[0; BLOCK_BYTES])]).map_err(|e| segment.io("write", e))
-        })
+
+        // One block at a time: a large write gets one large folio in the page cache, which each sync would have to search.
+        for at in (from..self.end).step_by(BLOCK_BYTES) {
+            segment.file.write_at(at, &mut [IoSlice::new(&[0; BLOCK_BYTES])]).map_err(|e| segment.io("write", e))?;
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,8 @@
 //! What survives on a simulated disk when the power fails.
+//!
+//! Everything that was synced survives. The unsynced changes consist of *pieces*, which survive or vanish independently:
+//! each sector of a write is a piece, and so is each other change. For example, of a write of three sectors only the
+//! second may reach the disk. The test chooses the surviving pieces with a [`Survival`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,42 +24,56 @@ pub enum Survival {
 }
 
 impl DiskState {
+    /// The disk that the next process finds: the durable state, and those unsynced changes that `survival` selects.
     pub fn after_crash(&self, survival: Survival) -> DiskState {
-        let (names, capacity, fired) = (self.durable_names.clone(), self.capacity, self.fired);
-        let mut next = DiskState { names, capacity, fired, ..DiskState::default() };
+        let names = self.durable_names.clone();
+        let mut next = DiskState { names, capacity: self.capacity, fired: self.fired, ..DiskState::default() };
         let mut inodes = self.inodes.clone();
-        let mut random = Random::new(match survival {
-            Survival::Random(seed) => seed,
-            _ => 0,
-        });
-        let mut left = match survival {
-            Survival::Nothing => 0,
-            Survival::Prefix(bytes) => bytes,
-            _ => u64::MAX,
-        };
-        // The probability that a piece survives, in sixteenths. Drawn once per crash, so that all or nothing is common.
-        let odds = [0, 2, 8, 14, 16][random.below(5) as usize];
-        let mut piece = 0;
-        let mut survives = || {
-            piece += 1;
-            match survival {
-                Survival::Subset(bits) => bits >> ((piece - 1) % 64) & 1 == 1,
-                _ => random.below(16) < odds,
+        match survival {
+            Survival::Nothing => {}
+            Survival::Everything => next.keep_prefix(&mut inodes, &self.unsynced, u64::MAX),
+            Survival::Prefix(bytes) => next.keep_prefix(&mut inodes, &self.unsynced, bytes),
+            Survival::Random(seed) => {
+                let mut random = Random::new(seed);
+                // The probability that a piece survives. It is drawn once per crash, so that all or nothing is common.
+                let sixteenths = [0, 2, 8, 14, 16][random.below(5) as usize];
+                next.keep_pieces(&mut inodes, &self.unsynced, |_piece| random.below(16) < sixteenths);
             }
-        };
-        for change in &self.unsynced {
-            match survival {
-                Survival::Nothing => break,
-                Survival::Prefix(_) if left == 0 && change.written_bytes() > 0 => break,
-                Survival::Random(_) | Survival::Subset(_) => next.keep_pieces(&mut inodes, change, &mut survives),
-                _ => next.keep(&mut inodes, &prefix(change, left)),
+            Survival::Subset(bits) => {
+                next.keep_pieces(&mut inodes, &self.unsynced, |piece| (bits >> (piece % 64)) & 1 == 1);
             }
-            left = left.saturating_sub(change.written_bytes());
         }
         next.show_durable(inodes);
         next
     }
 
+    /// Let the changes survive in order, until `bytes_left` written bytes have survived.
+    fn keep_prefix(&mut self, inodes: &mut BTreeMap<u64, Inode>, changes: &[Change], mut bytes_left: u64) {
+        for change in changes {
+            if bytes_left == 0 && change.written_bytes() > 0 {
+                break;
+            }
+            self.keep(inodes, &prefix(change, bytes_left));
+            bytes_left = bytes_left.saturating_sub(change.written_bytes());
+        }
+    }
+
+    /// Let some pieces of the changes survive. `survives` is called with the number of each piece, in order.
+    fn keep_pieces(
+        &mut self,
+        inodes: &mut BTreeMap<u64, Inode>,
+        changes: &[Change],
+        mut survives: impl FnMut(usize) -> bool,
+    ) {
+        for (number, piece) in changes.iter().flat_map(pieces).enumerate() {
+            let is_kept = survives(number);
+            if is_kept {
+                self.keep(inodes, &piece);
+            }
+        }
+    }
+
+    /// Let a change survive: apply it to the durable content in `inodes`, or to the names of this disk.
     fn keep(&mut self, inodes: &mut BTreeMap<u64, Inode>, change: &Change) {
         match change.inode() {
             Some(inode) => inodes.entry(inode).or_default().apply_durable(change),
@@ -63,34 +81,23 @@ impl DiskState {
         }
     }
 
-    fn keep_pieces(&mut self, inodes: &mut BTreeMap<u64, Inode>, change: &Change, survives: &mut impl FnMut() -> bool) {
-        match change {
-            Change::Write { inode, offset, bytes } => {
-                for (at, piece) in sectors(*offset, bytes) {
-                    if survives() {
-                        let piece = Change::Write { inode: *inode, offset: at, bytes: piece.to_vec() };
-                        self.keep(inodes, &piece);
-                    }
-                }
-            }
-            other if survives() => self.keep(inodes, other),
-            _ => {}
-        }
-    }
-
-    /// The next process sees what is durable.
+    /// Take over the inodes that still have a name. The next process sees exactly their durable content.
     fn show_durable(&mut self, inodes: BTreeMap<u64, Inode>) {
         self.durable_names = self.names.clone();
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         for (number, mut inode) in inodes.into_iter().filter(|(number, _)| named.contains(number)) {
             inode.now = inode.durable.clone();
             // A hole stays a hole, unless the crash has brought its data back.
-            let blocks = (0..).zip(inode.now.chunks(BLOCK_BYTES as usize));
-            let used =
-                blocks.filter(|(block, bytes)| inode.blocks.contains(block) || bytes.iter().any(|byte| *byte != 0));
-            inode.blocks = used.map(|(block, _)| block).collect();
+            let mut allocated = BTreeSet::new();
+            for (block, bytes) in (0..).zip(inode.now.chunks(BLOCK_BYTES as usize)) {
+                if inode.blocks.contains(&block) || bytes.iter().any(|byte| *byte != 0) {
+                    allocated.insert(block);
+                }
+            }
+            inode.blocks = allocated;
             self.inodes.insert(number, inode);
         }
+
         // The name of a file may survive although none of its bytes was durable.
         for number in named {
             self.inodes.entry(number).or_default();
@@ -98,6 +105,18 @@ impl DiskState {
     }
 }
 
+/// Split a write into its sectors. Any other change is one piece.
+fn pieces(change: &Change) -> Vec<Change> {
+    match change {
+        Change::Write { inode, offset, bytes } => sectors(*offset, bytes)
+            .into_iter()
+            .map(|(at, sector)| Change::Write { inode: *inode, offset: at, bytes: sector.to_vec() })
+            .collect(),
+        other => vec![other.clone()],
+    }
+}
+
+/// The first `bytes_max` bytes of a write. Any other change stays whole.
 fn prefix(change: &Change, bytes_max: u64) -> Change {
     match change {
         Change::Write { inode, offset, bytes } => {
@@ -108,18 +127,21 @@ fn prefix(change: &Change, bytes_max: u64) -> Change {
     }
 }
 
-/// xorshift64*: Vigna, "An experimental exploration of Marsaglia's xorshift generators, scrambled".
-struct Random(u64);
+/// The generator xorshift64*, from Vigna, "An experimental exploration of Marsaglia's xorshift generators, scrambled".
+struct Random {
+    state: u64,
+}
 
 impl Random {
     fn new(seed: u64) -> Random {
-        Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+        Random { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1 }
     }
 
+    /// The next number, in `0..bound`.
     fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 32) % bound
+        self.state ^= self.state >> 12;
+        self.state ^= self.state << 25;
+        self.state ^= self.state >> 27;
+        (self.state.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 32) % bound
     }
 }

@@ -1,5 +1,9 @@
 //! A disk in memory for tests. It can lose, tear and reorder unsynced writes, fail, fill up, and become damaged.
 //!
+//! A real disk cannot be made to lose power at a chosen write. For example, a test appends entries, lets the power fail
+//! during the fifth change ([`SimulatedDisk::halt_after`]), and opens the log again on the result of
+//! [`SimulatedDisk::crash`]. All acknowledged entries must still be there.
+//!
 //! It is deterministic: what survives a crash follows from a seed that the caller gives. Clones are the same disk. A
 //! crash returns a new disk with what survived and switches the old one off, so that threads of the dead process cannot
 //! write to the new one.
@@ -26,6 +30,7 @@ pub struct SimulatedDisk {
     state: Arc<Mutex<DiskState>>,
 }
 
+/// An open file of a simulated disk.
 struct SimulatedFile {
     state: Arc<Mutex<DiskState>>,
     inode: u64,
@@ -61,6 +66,7 @@ impl SimulatedDisk {
         self.state.lock().operations_left = Some(operations);
     }
 
+    /// Whether the power has failed, or the process that used this disk was killed.
     pub fn is_off(&self) -> bool {
         self.state.lock().off
     }
@@ -107,11 +113,12 @@ impl SimulatedDisk {
         })
     }
 
-    /// Change a file. False if it does not exist.
+    /// Change a file, and return the result of `change`. False if the file does not exist.
     fn with_inode(&self, name: &str, change: impl FnOnce(&mut Inode) -> bool) -> bool {
         let mut state = self.state.lock();
-        let Some(inode) = state.names.get(name).copied() else { return false };
-        state.inodes.get_mut(&inode).is_some_and(change)
+        let Some(number) = state.names.get(name).copied() else { return false };
+        let Some(inode) = state.inodes.get_mut(&number) else { return false };
+        change(inode)
     }
 
     pub fn counters(&self) -> Counters {
@@ -166,7 +173,9 @@ impl Disk for SimulatedDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
+        if !state.names.contains_key(name) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         state.change(Change::Unlink { name: name.into() })
     }
 
@@ -180,7 +189,9 @@ impl Disk for SimulatedDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let mut state = self.state.lock();
-        state.fired.free_space_reports += u64::from(state.capacity.is_some());
+        if state.capacity.is_some() {
+            state.fired.free_space_reports += 1;
+        }
         Ok(state.free_bytes())
     }
 
@@ -200,12 +211,17 @@ impl DiskFile for SimulatedFile {
 
     fn write_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(slices.iter().map(|slice| slice.len()).sum());
-        slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+        for slice in slices.iter() {
+            bytes.extend_from_slice(slice);
+        }
+
         let mut state = self.state.lock();
         state.check_space(self.inode, offset, bytes.len() as u64)?;
-        state.inodes.entry(self.inode).or_default().overwrite(offset, bytes.len() as u64)?;
+        state.inodes.entry(self.inode).or_default().prepare_overwrite(offset, bytes.len() as u64)?;
         state.counters.writes += 1;
         state.counters.bytes_written += bytes.len() as u64;
+
+        // A write that is planned to fail still writes its first half.
         let result = state.check_write();
         if result.is_err() {
             bytes.truncate(bytes.len() / 2);
@@ -240,11 +256,14 @@ impl DiskFile for SimulatedFile {
     }
 
     fn length(&self) -> io::Result<u64> {
-        Ok(self.state.lock().inodes.get(&self.inode).ok_or(io::ErrorKind::NotFound)?.now.len() as u64)
+        let state = self.state.lock();
+        let inode = state.inodes.get(&self.inode).ok_or(io::ErrorKind::NotFound)?;
+        Ok(inode.now.len() as u64)
     }
 
     fn allocated(&self) -> io::Result<u64> {
         let state = self.state.lock();
-        Ok(state.inodes.get(&self.inode).ok_or(io::ErrorKind::NotFound)?.blocks.len() as u64 * BLOCK_BYTES)
+        let inode = state.inodes.get(&self.inode).ok_or(io::ErrorKind::NotFound)?;
+        Ok(inode.blocks.len() as u64 * BLOCK_BYTES)
     }
 }

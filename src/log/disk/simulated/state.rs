@@ -1,9 +1,16 @@
 //! The content of a simulated disk: what the process sees, what is durable, and the changes between the two.
+//!
+//! Each file has two contents, and the directory has two sets of names. For example, a write changes [`Inode::now`] at
+//! once, and is added to [`DiskState::unsynced`]. A sync of that file applies the write to [`Inode::durable`] too. A
+//! crash starts from the durable state, and applies any part of the unsynced changes.
+//!
+//! The faults that a test requests take effect here too: a full disk, a failed write or sync, and a power failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
+/// The unit in which space is allocated, and in which a file becomes unreadable.
 pub const BLOCK_BYTES: u64 = 4096;
 /// A crash keeps or loses a sector as a whole.
 const SECTOR_BYTES: u64 = 512;
@@ -34,6 +41,7 @@ pub struct Fired {
     pub halts: u64,
 }
 
+/// One file.
 #[derive(Clone, Default)]
 pub struct Inode {
     /// The content that the process sees.
@@ -46,6 +54,7 @@ pub struct Inode {
     pub unreadable: BTreeSet<u64>,
 }
 
+/// A change of a file or of a name. Files are identified by their inode numbers.
 #[derive(Clone)]
 pub enum Change {
     Write {
@@ -53,6 +62,7 @@ pub enum Change {
         offset: u64,
         bytes: Vec<u8>,
     },
+    /// Allocate the first `bytes` of the file, and extend it to that length if it is shorter.
     Extend {
         inode: u64,
         bytes: u64,
@@ -66,7 +76,7 @@ pub enum Change {
         name: String,
         inode: u64,
     },
-    /// Names the inode, so that a crash which loses earlier changes never gives the new name to another file.
+    /// A rename names the inode, so that a crash which loses earlier changes never gives the new name to another file.
     Rename {
         from: String,
         to: String,
@@ -80,24 +90,30 @@ pub enum Change {
 /// A call that is going to fail.
 #[derive(Clone, Copy)]
 pub struct PlannedError {
-    /// Number of calls that still succeed before.
+    /// The number of calls that still succeed before the failure.
     pub after: u64,
     pub errno: i32,
 }
 
+/// Everything about one simulated disk.
 #[derive(Clone, Default)]
 pub struct DiskState {
     pub inodes: BTreeMap<u64, Inode>,
+    /// The names that the process sees, with their inode numbers.
     pub names: BTreeMap<String, u64>,
+    /// The names at the last sync of the directory.
     pub durable_names: BTreeMap<String, u64>,
-    /// In the order of the calls.
+    /// The changes that are not durable yet, in the order of the calls.
     pub unsynced: Vec<Change>,
     pub counters: Counters,
     pub fired: Fired,
+    /// The power has failed or the process was killed, so reads, changes and syncs fail.
     pub off: bool,
+    /// The number of operations that still succeed before the power fails. `None`: no power failure is planned.
     pub operations_left: Option<u64>,
     pub failing_write: Option<PlannedError>,
     pub failing_sync: Option<PlannedError>,
+    /// The most bytes that may be allocated. `None`: there is no limit.
     pub capacity: Option<u64>,
 }
 
@@ -135,11 +151,13 @@ fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 }
 
 fn punch(content: &mut [u8], offset: u64, bytes: u64) {
-    let length = content.len();
-    content[(offset as usize).min(length)..((offset + bytes) as usize).min(length)].fill(0);
+    let start = (offset as usize).min(content.len());
+    let end = ((offset + bytes) as usize).min(content.len());
+    content[start..end].fill(0);
 }
 
 impl Inode {
+    /// Apply a change to the durable content.
     pub fn apply_durable(&mut self, change: &Change) {
         match change {
             Change::Write { offset, bytes, .. } => write(&mut self.durable, *offset, bytes),
@@ -155,6 +173,7 @@ impl Inode {
         self.blocks.extend(blocks(offset, bytes));
     }
 
+    /// EIO if one of these blocks is unreadable.
     pub fn check_readable(&self, mut blocks: Range<u64>) -> io::Result<()> {
         if blocks.any(|block| self.unreadable.contains(&block)) {
             Err(io::Error::from_raw_os_error(libc::EIO))
@@ -163,9 +182,10 @@ impl Inode {
         }
     }
 
-    /// Must be called before this range is written. An error if an unreadable block is overwritten only in part.
-    pub fn overwrite(&mut self, offset: u64, bytes: u64) -> io::Result<()> {
-        let complete = offset.div_ceil(BLOCK_BYTES)..(offset + bytes) / BLOCK_BYTES;
+    /// Call this before the range is written. Unreadable blocks that the write covers completely become readable. An
+    /// error if it covers an unreadable block only in part.
+    pub fn prepare_overwrite(&mut self, offset: u64, bytes: u64) -> io::Result<()> {
+        let complete = complete_blocks(offset, bytes);
         for block in blocks(offset, bytes).filter(|block| !complete.contains(block)) {
             self.check_readable(block..block + 1)?;
         }
@@ -179,23 +199,35 @@ pub fn blocks(offset: u64, bytes: u64) -> Range<u64> {
     offset / BLOCK_BYTES..(offset + bytes).div_ceil(BLOCK_BYTES)
 }
 
+/// The blocks that lie completely within this range.
+fn complete_blocks(offset: u64, bytes: u64) -> Range<u64> {
+    offset.div_ceil(BLOCK_BYTES)..(offset + bytes) / BLOCK_BYTES
+}
+
 /// The parts of a write, by sector, with their offsets.
 pub fn sectors(offset: u64, bytes: &[u8]) -> Vec<(u64, &[u8])> {
     let mut pieces = Vec::new();
-    let (mut at, mut rest) = (offset, bytes);
+    let mut at = offset;
+    let mut rest = bytes;
     while !rest.is_empty() {
         let length = ((SECTOR_BYTES - at % SECTOR_BYTES) as usize).min(rest.len());
         let (piece, next) = rest.split_at(length);
         pieces.push((at, piece));
-        (at, rest) = (at + length as u64, next);
+        at += length as u64;
+        rest = next;
     }
     pieces
 }
 
+/// Apply a change to the names of a directory. Changes of contents are ignored.
 pub fn apply_name(names: &mut BTreeMap<String, u64>, change: &Change) {
     match change {
-        Change::Link { name, inode } => drop(names.insert(name.clone(), *inode)),
-        Change::Unlink { name } => drop(names.remove(name)),
+        Change::Link { name, inode } => {
+            names.insert(name.clone(), *inode);
+        }
+        Change::Unlink { name } => {
+            names.remove(name);
+        }
         Change::Rename { from, to, inode } => {
             if names.get(from) == Some(inode) {
                 names.remove(from);
@@ -215,7 +247,7 @@ pub fn switched_off() -> io::Error {
 }
 
 impl DiskState {
-    /// The same disk for the next process.
+    /// A copy of this disk for the next process: with the same contents, but without counts and planned faults.
     pub fn next_process(&self) -> DiskState {
         DiskState {
             counters: Counters::default(),
@@ -227,8 +259,8 @@ impl DiskState {
         }
     }
 
-    /// Count one change. Returns whether the power fails during this change; an error if the disk is off already.
-    fn step(&mut self) -> io::Result<bool> {
+    /// Count one operation. Returns whether the power fails during it; an error if the disk is off already.
+    fn count_operation(&mut self) -> io::Result<bool> {
         if self.off {
             return Err(switched_off());
         }
@@ -247,9 +279,10 @@ impl DiskState {
         }
     }
 
-    /// Make a change that is not durable yet.
+    /// Make a change that is not durable yet. If the power fails during the change, the call fails, but the change may
+    /// still survive the crash.
     pub fn change(&mut self, change: Change) -> io::Result<()> {
-        let interrupted = self.step()?;
+        let interrupted = self.count_operation()?;
         match &change {
             Change::Write { inode, offset, bytes } => {
                 let inode = self.inodes.entry(*inode).or_default();
@@ -266,11 +299,11 @@ impl DiskState {
             Change::Hole { inode, offset, bytes } => {
                 let inode = self.inodes.entry(*inode).or_default();
                 punch(&mut inode.now, *offset, *bytes);
-                for block in offset.div_ceil(BLOCK_BYTES)..(offset + bytes) / BLOCK_BYTES {
+                for block in complete_blocks(*offset, *bytes) {
                     inode.blocks.remove(&block);
                 }
             }
-            name => apply_name(&mut self.names, name),
+            change_of_name => apply_name(&mut self.names, change_of_name),
         }
         self.unsynced.push(change);
         if interrupted { Err(power_failure()) } else { Ok(()) }
@@ -288,9 +321,12 @@ impl DiskState {
     /// ENOSPC if the disk has no space to write this range.
     pub fn check_space(&mut self, inode: u64, offset: u64, bytes: u64) -> io::Result<()> {
         let Some(capacity) = self.capacity else { return Ok(()) };
-        let have = self.inodes.get(&inode).map(|inode| &inode.blocks);
-        let more = blocks(offset, bytes).filter(|block| !have.is_some_and(|blocks| blocks.contains(block))).count();
-        if more > 0 && self.used_bytes() + more as u64 * BLOCK_BYTES > capacity { Err(self.no_space()) } else { Ok(()) }
+        let is_allocated = |block: &u64| self.inodes.get(&inode).is_some_and(|inode| inode.blocks.contains(block));
+        let new_blocks = blocks(offset, bytes).filter(|block| !is_allocated(block)).count() as u64;
+        if new_blocks > 0 && self.used_bytes() + new_blocks * BLOCK_BYTES > capacity {
+            return Err(self.no_space());
+        }
+        Ok(())
     }
 
     /// ENOSPC if the name is new and no block is free for it.
@@ -298,6 +334,7 @@ impl DiskState {
         if !self.names.contains_key(name) && self.free_bytes() < BLOCK_BYTES { Err(self.no_space()) } else { Ok(()) }
     }
 
+    /// Count a call that fails because the disk is full, and return its error.
     pub fn no_space(&mut self) -> io::Error {
         self.fired.full += 1;
         io::Error::from_raw_os_error(libc::ENOSPC)
@@ -305,24 +342,41 @@ impl DiskState {
 
     /// The planned error of a write, if it is due.
     pub fn check_write(&mut self) -> io::Result<()> {
-        count_down(&mut self.failing_write).inspect_err(|_| self.fired.failed_writes += 1)
+        let result = count_down(&mut self.failing_write);
+        if result.is_err() {
+            self.fired.failed_writes += 1;
+        }
+        result
     }
 
+    /// The planned error of a sync, if it is due.
     fn check_sync(&mut self) -> io::Result<()> {
-        count_down(&mut self.failing_sync).inspect_err(|_| self.fired.failed_syncs += 1)
+        let result = count_down(&mut self.failing_sync);
+        if result.is_err() {
+            self.fired.failed_syncs += 1;
+        }
+        result
     }
 
+    /// Make the changes of one file durable.
     pub fn sync(&mut self, inode: u64) -> io::Result<()> {
         self.begin_sync()?;
-        let (synced, rest) = std::mem::take(&mut self.unsynced).into_iter().partition(|c| c.inode() == Some(inode));
-        self.unsynced = rest;
+
+        // As on Linux, a failed sync forgets the changes too, so that no later sync makes them durable.
+        let unsynced = std::mem::take(&mut self.unsynced);
+        let (of_file, others): (Vec<_>, Vec<_>) =
+            unsynced.into_iter().partition(|change| change.inode() == Some(inode));
+        self.unsynced = others;
         self.check_sync()?;
-        let synced: Vec<Change> = synced;
-        let inode = self.inodes.entry(inode).or_default();
-        synced.iter().for_each(|change| inode.apply_durable(change));
+
+        let file = self.inodes.entry(inode).or_default();
+        for change in &of_file {
+            file.apply_durable(change);
+        }
         Ok(())
     }
 
+    /// Make all changes of names durable.
     pub fn sync_names(&mut self) -> io::Result<()> {
         self.begin_sync()?;
         self.check_sync()?;
@@ -332,7 +386,8 @@ impl DiskState {
     }
 
     fn begin_sync(&mut self) -> io::Result<()> {
-        if self.step()? {
+        let interrupted = self.count_operation()?;
+        if interrupted {
             return Err(power_failure());
         }
         self.counters.syncs += 1;
