@@ -1,5 +1,8 @@
-//! Node addresses: an IP address or a host name, and a port. A name is looked up repeatedly, because a machine may get
-//! another IP address.
+//! Node addresses: an IP address or a host name, and a port.
+//!
+//! A machine may get another IP address, so a name is looked up repeatedly. But a lookup can block for seconds, and a
+//! heartbeat cannot wait that long. So the [`Resolver`] answers from a cache. For example, it returns the last known
+//! address of `keel1` at once, and starts a new lookup in the background if the last one is 10 s old.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -14,11 +17,12 @@ use std::time::{Duration, Instant};
 pub const DEFAULT_PORT: u16 = 7700;
 /// The limit of DNS.
 const NAME_BYTES_MAX: usize = 253;
-/// A successful lookup is repeated after this time, and a failed one after the next.
+/// A successful lookup is repeated after this time.
 const REFRESH_AFTER: Duration = Duration::from_secs(10);
+/// A failed lookup is repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// `HOST[:PORT]`
+/// The address of a node, written as `HOST[:PORT]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum NodeAddress {
@@ -41,12 +45,15 @@ impl FromStr for NodeAddress {
     type Err = String;
     fn from_str(text: &str) -> Result<NodeAddress, String> {
         let text = text.trim();
-        let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-        match (text.parse(), bare.parse::<IpAddr>()) {
-            (Ok(address), _) => return Ok(NodeAddress::At(address)),
-            (_, Ok(ip)) => return Ok(NodeAddress::At((ip, DEFAULT_PORT).into())),
-            _ => {}
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Ok(NodeAddress::At(address));
         }
+        let without_brackets = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+        if let Ok(ip) = without_brackets.parse::<IpAddr>() {
+            return Ok(NodeAddress::At((ip, DEFAULT_PORT).into()));
+        }
+
+        // The text is no IP address, so it must be a name.
         let bad = |why: &str| Err(format!("{text:?} is not HOST:PORT: {why}"));
         let (host, port) = match text.rsplit_once(':') {
             None => (text, DEFAULT_PORT),
@@ -55,7 +62,7 @@ impl FromStr for NodeAddress {
                 Err(_) => return bad(&format!("{port:?} is not a port")),
             },
         };
-        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         match host.len() {
             0 => bad("the host is missing"),
             1..=NAME_BYTES_MAX if host.bytes().all(is_allowed) => Ok(NodeAddress::Named { host: host.into(), port }),
@@ -112,8 +119,9 @@ impl NodeAddress {
         }
     }
 
-    /// Whether the node listens with IPv6 too. Other machines may know its name by such an address alone. But these
-    /// addresses are often public, so a node without keys does so only if its name has no other one.
+    /// Whether a node with a name must listen on IPv6 addresses too, because other machines may resolve the name only to
+    /// such an address. IPv6 addresses are often public. So a node without a certificate (`has_keys` is false) listens
+    /// on them only if its name has no IPv4 address.
     pub async fn needs_ipv6(&self, has_keys: bool) -> bool {
         match self {
             NodeAddress::At(_) => false,
@@ -134,7 +142,7 @@ impl NodeAddress {
         if self.port() == DEFAULT_PORT { self.host() } else { self.to_string() }
     }
 
-    /// Whether a user means this node by these words: its host, with or without the port.
+    /// Whether a user who types `name` means this node: `name` is the host, with or without the port.
     pub fn is_called(&self, name: &str) -> bool {
         name.eq_ignore_ascii_case(&self.host()) || name.eq_ignore_ascii_case(&self.to_string())
     }
@@ -151,7 +159,7 @@ impl NodeAddress {
         found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| failed("no address found".into()))
     }
 
-    /// The same without blocking.
+    /// Like [`resolve_blocking`](Self::resolve_blocking), but on another thread.
     pub async fn looked_up(&self) -> Result<SocketAddr, LookupError> {
         let name = self.clone();
         match self {
@@ -176,9 +184,10 @@ pub struct Resolver {
     names: Arc<Mutex<BTreeMap<NodeAddress, CachedLookup>>>,
 }
 
+/// What the lookups of one name have found.
 #[derive(Default)]
 struct CachedLookup {
-    /// From the last successful lookup.
+    /// The result of the last successful lookup.
     address: Option<SocketAddr>,
     /// When the last lookup ended; `None`: there was none yet.
     looked_up_at: Option<Instant>,
@@ -188,6 +197,7 @@ struct CachedLookup {
 }
 
 impl CachedLookup {
+    /// Whether it is time to start the next lookup.
     fn is_due(&self) -> bool {
         let age_max = if self.failed { RETRY_AFTER } else { REFRESH_AFTER };
         !self.in_progress && self.looked_up_at.is_none_or(|at| at.elapsed() >= age_max)
@@ -195,46 +205,52 @@ impl CachedLookup {
 }
 
 impl Resolver {
-    /// `None`: not known yet. Must be called within a tokio runtime.
+    /// The last known IP address of a node; `None` if no lookup has succeeded yet. Starts a lookup in the background if
+    /// one is due. Must be called within a tokio runtime.
     pub fn address(&self, of: &NodeAddress) -> Option<SocketAddr> {
         if let NodeAddress::At(address) = of {
             return Some(*address);
         }
         let mut names = self.names.lock();
-        let name = names.entry(of.clone()).or_default();
-        if name.is_due() {
-            name.in_progress = true;
+        let cached = names.entry(of.clone()).or_default();
+        if cached.is_due() {
+            cached.in_progress = true;
             tokio::spawn(self.clone().refresh(of.clone()));
         }
-        name.address
+        cached.address
     }
 
-    /// The same, but waits for the first lookup. `None`: it failed.
+    /// Like [`address`](Self::address), but waits for a lookup if no address is known yet. `None`: that lookup failed.
     pub async fn looked_up(&self, of: &NodeAddress) -> Option<SocketAddr> {
-        let is_known = || self.names.lock().get(of).is_some_and(|name| name.address.is_some());
+        let is_known = || self.names.lock().get(of).is_some_and(|cached| cached.address.is_some());
         if matches!(of, NodeAddress::Named { .. }) && !is_known() {
             self.clone().refresh(of.clone()).await;
         }
         self.address(of)
     }
 
+    /// Look a name up, and store the result. After a failure, the previous address stays in use.
     async fn refresh(self, of: NodeAddress) {
         let result = of.looked_up().await;
+
         let mut names = self.names.lock();
-        let name = names.entry(of.clone()).or_default();
+        let cached = names.entry(of.clone()).or_default();
+        // Only changes are logged: a new address, or the first failure in a row.
         match &result {
-            Ok(address) if name.looked_up_at.is_some() && name.address != Some(*address) => {
+            Ok(address) if cached.looked_up_at.is_some() && cached.address != Some(*address) => {
                 tracing::info!("{of} is at {address} now");
             }
-            Err(why) if !name.failed => tracing::warn!("{why}"),
+            Err(why) if !cached.failed => tracing::warn!("{why}"),
             _ => {}
         }
-        let (failed, address) = (result.is_err(), result.ok().or(name.address));
-        *name = CachedLookup { address, looked_up_at: Some(Instant::now()), failed, in_progress: false };
+
+        let failed = result.is_err();
+        let address = result.ok().or(cached.address);
+        *cached = CachedLookup { address, looked_up_at: Some(Instant::now()), failed, in_progress: false };
     }
 }
 
-/// `HOST[:PORT][,…]`; hosts may be names.
+/// The addresses of several nodes, written as `HOST[:PORT][,…]`. Hosts may be names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeList(pub Vec<NodeAddress>);
 
@@ -243,8 +259,12 @@ impl FromStr for NodeList {
     fn from_str(text: &str) -> Result<NodeList, String> {
         let mut parts: Vec<&str> =
             text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty()).collect();
-        parts.extend(parts.is_empty().then_some(""));
-        parts.into_iter().map(str::parse).collect::<Result<_, _>>().map(NodeList)
+        // An empty list fails with the error of an empty address.
+        if parts.is_empty() {
+            parts.push("");
+        }
+        let addresses = parts.into_iter().map(str::parse).collect::<Result<_, _>>()?;
+        Ok(NodeList(addresses))
     }
 }
 
@@ -258,14 +278,15 @@ impl NodeList {
     /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is
     /// down.
     pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
-        let (mut found, mut failed) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut last_error = None;
         for node in &self.0 {
             match node.resolve_blocking() {
                 Ok(address) => found.push(address),
-                Err(why) => failed = Some(why),
+                Err(why) => last_error = Some(why),
             }
         }
-        match failed {
+        match last_error {
             Some(why) if found.is_empty() => Err(why),
             _ => Ok(found),
         }

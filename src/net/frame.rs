@@ -1,11 +1,19 @@
 //! Frames: the layout of a message on the wire.
 //!
+//! A frame is a *prelude* of 32 bytes, followed by the header and the body of the message. The prelude and the header are
+//! together the *head*. The layout gives the offset of each field:
+//!
 //! ```text
 //!  0  magic "kf"        2  version      3  kind        4  direction (0 request, 1 response) 5  zero ×3
 //!  8  call number (u64) 16 header length (u32)         20 body length (u32)
 //! 24  CRC32C of bytes 0..24 and the header             28 CRC32C of the body
 //! 32  header, then body                                       all numbers little-endian
 //! ```
+//!
+//! The other end may be faulty or hostile, so a frame is read in two steps. For example, a prelude announces a body of
+//! 4 GiB: [`read_prelude`] refuses it before any memory is allocated. Between the steps, a server can wait until it has
+//! space for the frame. [`Prelude::read_rest`] then verifies the checksums. A frame that has begun must end in time, so
+//! that a silent sender cannot hold memory.
 
 use super::message::Message;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -27,13 +35,14 @@ const MAGIC_OF_TLS: [u8; 2] = [0x16, 0x03];
 /// The first bytes of the cs733 gateway's response to a frame: `ERR_…`.
 const MAGIC_OF_CS733: [u8; 2] = *b"ER";
 const PRELUDE_BYTES: usize = 32;
+/// The bytes of the prelude that its first checksum covers.
 const CHECKED_BYTES: usize = 24;
 /// Minimum transfer rate of a frame that has begun, in bytes per second.
 const RATE_MIN: usize = 1 << 20;
 /// Time allowed for any frame, however small, in addition to that rate: the network may stall.
 const FRAME_TIME: Duration = UNACKNOWLEDGED_MAX;
 
-/// Frames queued for the writer of one connection that are written together.
+/// The most frames that the writer of a connection takes from its queue at once.
 const BATCH_FRAMES_MAX: usize = 256;
 /// Bodies up to this size are copied behind their head, so that small frames need one system call.
 const COPIED_BYTES_MAX: usize = 16 << 10;
@@ -53,6 +62,7 @@ pub(super) enum Direction {
 #[derive(Debug)]
 pub(super) struct Frame {
     pub direction: Direction,
+    /// The number of the call, by which a response is matched with its request.
     pub call: u64,
     pub message: Message,
 }
@@ -70,8 +80,9 @@ pub(super) struct Prelude {
     call: u64,
     header_bytes: usize,
     body_bytes: usize,
-    body_sum: u32,
-    head_sum: u32,
+    body_crc: u32,
+    head_crc: u32,
+    /// The raw bytes that `head_crc` covers together with the header.
     checked: [u8; CHECKED_BYTES],
 }
 
@@ -107,6 +118,7 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
     if received == 0 {
         return Ok(None);
     }
+
     let rest = async {
         while received < PRELUDE_BYTES {
             // Another protocol may send fewer bytes than a prelude has, and then wait.
@@ -118,6 +130,7 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
         }
         Ok(())
     };
+    // A prelude is so small that it gets no time for its length.
     within_deadline(0, rest).await?;
     Prelude::parse(&bytes).map(Some)
 }
@@ -125,12 +138,15 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
 /// Check the first bytes of a frame, as far as they have arrived.
 fn check_magic(bytes: &[u8]) -> Result<()> {
     let begins_with = |magic: [u8; 2]| bytes.iter().zip(magic).all(|(byte, expected)| *byte == expected);
-    match bytes {
-        _ if begins_with(MAGIC) => Ok(()),
-        [_] => Ok(()),
-        _ if begins_with(MAGIC_OF_TLS) => Err(Error::new(ErrorKind::Unsupported, SPEAKS_TLS)),
-        _ if begins_with(MAGIC_OF_CS733) => Err(invalid(SPEAKS_CS733.into())),
-        _ => Err(invalid("the other end is not a keelfs node or client".into())),
+    // A single byte does not tell which other protocol this is, so the error waits for the second byte.
+    if begins_with(MAGIC) || bytes.len() == 1 {
+        Ok(())
+    } else if begins_with(MAGIC_OF_TLS) {
+        Err(Error::new(ErrorKind::Unsupported, SPEAKS_TLS))
+    } else if begins_with(MAGIC_OF_CS733) {
+        Err(invalid(SPEAKS_CS733.into()))
+    } else {
+        Err(invalid("the other end is not a keelfs node or client".into()))
     }
 }
 
@@ -142,6 +158,7 @@ impl Prelude {
         if version != PROTOCOL {
             return Err(invalid(format!("protocol version {version}, this build speaks {PROTOCOL}")));
         }
+
         let kind = rest.get_u8();
         let direction = match rest.get_u32_le() {
             0 => Direction::Request,
@@ -151,10 +168,12 @@ impl Prelude {
         let call = rest.get_u64_le();
         let header_bytes = bounded("header", rest.get_u32_le() as usize, FRAME_HEADER_BYTES_MAX)?;
         let body_bytes = bounded("body", rest.get_u32_le() as usize, FRAME_BODY_BYTES_MAX)?;
-        let (head_sum, body_sum) = (rest.get_u32_le(), rest.get_u32_le());
+        let head_crc = rest.get_u32_le();
+        let body_crc = rest.get_u32_le();
+
         let mut checked = [0; CHECKED_BYTES];
         checked.copy_from_slice(&bytes[..CHECKED_BYTES]);
-        Ok(Prelude { direction, kind, call, header_bytes, body_bytes, body_sum, head_sum, checked })
+        Ok(Prelude { direction, kind, call, header_bytes, body_bytes, body_crc, head_crc, checked })
     }
 
     /// Bytes that [`Prelude::read_rest`] will allocate.
@@ -162,21 +181,22 @@ impl Prelude {
         self.header_bytes + self.body_bytes
     }
 
-    /// Apply lower limits before the rest is read.
+    /// An error if the frame exceeds these limits, which are lower than those of all frames.
     pub(super) fn within(self, header_bytes_max: usize, body_bytes_max: usize) -> Result<Prelude> {
         bounded("header", self.header_bytes, header_bytes_max)?;
         bounded("body", self.body_bytes, body_bytes_max)?;
         Ok(self)
     }
 
+    /// Read and verify the header and the body that this prelude announces.
     pub(super) async fn read_rest(self, from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
         within_deadline(self.bytes(), async {
             let header = read_bytes(from, self.header_bytes).await?;
-            if crc32c::crc32c_append(crc32c::crc32c(&self.checked), &header) != self.head_sum {
+            if crc32c::crc32c_append(crc32c::crc32c(&self.checked), &header) != self.head_crc {
                 return Err(invalid("checksum mismatch in the header of a frame".into()));
             }
             let body = read_bytes(from, self.body_bytes).await?;
-            if crc32c::crc32c(&body) != self.body_sum {
+            if crc32c::crc32c(&body) != self.body_crc {
                 return Err(invalid("checksum mismatch in the body of a frame".into()));
             }
             let message = Message { kind: self.kind, header, body };
@@ -191,9 +211,12 @@ pub(super) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> Result<Fr
     expect_prelude(from).await?.read_rest(from).await
 }
 
-/// The same for an end that has not identified itself: a header of at most this many bytes, and no body.
+/// Read a frame of the handshake. The other end has not identified itself yet, so it may send only a header of at most
+/// this many bytes, and no body.
 pub(super) async fn read_first_frame(from: &mut (impl AsyncRead + Unpin), header_bytes_max: usize) -> Result<Frame> {
-    expect_prelude(from).await?.within(header_bytes_max, 0)?.read_rest(from).await
+    let body_bytes_max = 0;
+    let prelude = expect_prelude(from).await?.within(header_bytes_max, body_bytes_max)?;
+    prelude.read_rest(from).await
 }
 
 async fn expect_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<Prelude> {
@@ -204,7 +227,8 @@ async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize) -> Resul
     let mut bytes = BytesMut::with_capacity(length);
     let mut limited = from.take(length as u64);
     while bytes.len() < length {
-        if limited.read_buf(&mut bytes).await? == 0 {
+        let received = limited.read_buf(&mut bytes).await?;
+        if received == 0 {
             return Err(closed_within_frame());
         }
     }
@@ -221,6 +245,7 @@ pub(super) enum WriteDeadline {
 }
 
 impl WriteDeadline {
+    /// Await a write of this many bytes, with this kind of deadline.
     async fn apply(self, bytes: usize, write: impl Future<Output = Result<()>>) -> Result<()> {
         match self {
             WriteDeadline::None => write.await,
@@ -235,8 +260,17 @@ pub(super) async fn write_frames(
     frames: &mut mpsc::Receiver<Outgoing>,
     deadline: WriteDeadline,
 ) -> Result<()> {
-    let (mut batch, mut copied, mut held) = (Vec::new(), BytesMut::new(), Vec::new());
-    while frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await > 0 {
+    let mut batch = Vec::new();
+    // The heads and the small bodies that are not written yet.
+    let mut copied = BytesMut::new();
+    // The permits of the batch, which are returned when the batch is written.
+    let mut held = Vec::new();
+    loop {
+        let received = frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await;
+        if received == 0 {
+            return Ok(());
+        }
+
         for Outgoing { frame, permits } in batch.drain(..) {
             held.extend(permits);
             let Message { header, body, .. } = &frame.message;
@@ -245,6 +279,7 @@ pub(super) async fn write_frames(
             if frame.message.body.len() <= COPIED_BYTES_MAX {
                 copied.extend_from_slice(&frame.message.body);
             } else {
+                // Write the copied bytes and the large body together. This empties `copied`.
                 let mut pieces = (&mut copied).chain(frame.message.body);
                 deadline.apply(pieces.remaining(), write.write_all_buf(&mut pieces)).await?;
             }
@@ -252,18 +287,22 @@ pub(super) async fn write_frames(
                 deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
             }
         }
+
         deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
         deadline.apply(0, write.flush()).await?;
         held.clear();
+
         if frames.is_empty() {
             // An idle connection holds no buffers.
-            (batch, copied, held) = (Vec::new(), BytesMut::new(), Vec::new());
+            batch = Vec::new();
+            copied = BytesMut::new();
+            held = Vec::new();
         }
     }
-    Ok(())
 }
 
-/// Transfer this many bytes, at least at the minimum rate.
+/// Await a transfer of this many bytes. An error if it takes longer than [`FRAME_TIME`] plus the time for these bytes at
+/// the minimum rate.
 async fn within_deadline<T>(bytes: usize, transfer: impl Future<Output = Result<T>>) -> Result<T> {
     // Most transfers end at once, and need no timer.
     let mut transfer = pin!(transfer);
@@ -274,6 +313,7 @@ async fn within_deadline<T>(bytes: usize, transfer: impl Future<Output = Result<
     tokio::time::timeout(time, transfer).await.map_err(|_| Error::new(ErrorKind::TimedOut, "a frame took too long"))?
 }
 
+/// The length, or an error if it exceeds the limit.
 fn bounded(what: &str, length: usize, limit: usize) -> Result<usize> {
     if length > limit {
         Err(invalid(format!("{what} of {length} bytes exceeds the limit of {limit}")))

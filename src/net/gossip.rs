@@ -1,5 +1,10 @@
-//! How the [ledger](super::keys::Ledger) travels. Nodes and clients ask a node for what they lack, and `keelfs invite`
-//! gives each node the new entries. Nodes of earlier releases refuse both requests.
+//! How the [ledger](super::keys::Ledger) of certificates spreads among the machines of a cluster.
+//!
+//! For example, `keelfs invite --revoke` gives the new revocation to each node that it reaches ([`tell`]). A node that was
+//! down asks the others later ([`learn`]), and so do clients. Such a request carries a digest of the caller's ledger, and
+//! the node sends its entries only if its own digest differs.
+//!
+//! Nodes of earlier releases refuse both requests.
 
 use super::identity::Caller;
 use super::keys::{Entry, Keys, Scope, Serial};
@@ -10,24 +15,27 @@ use keelfs_base::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
-/// Nodes of earlier releases tell only by these words that they do not know the requests.
+/// A node of an earlier release refuses the requests with a reason that contains these words. It gives no other sign.
 const UNKNOWN_KIND: &str = "message kind";
 
-/// The body of a message, because it can be larger than a header.
+/// A request to a node. It is sent as the body of a message, because it can be larger than a header may be.
 #[derive(Serialize, Deserialize)]
 enum Request {
+    /// Ask for a part of the node's ledger. `digest` is that of the same part of the caller's ledger.
     Get { scope: Scope, digest: u64 },
+    /// Add an entry to the node's ledger.
     Add(Entry),
 }
 
 #[derive(Serialize, Deserialize)]
 struct Response {
-    /// The key of the node.
+    /// The serial number of the node's certificate.
     serial: Serial,
     /// Empty, unless the digests differ. `Err`: why the request has failed.
     entries: Result<Vec<Entry>, String>,
 }
 
+/// Why a request about the ledger has failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GossipError {
     #[error("it runs an earlier release")]
@@ -44,7 +52,7 @@ impl From<CodecError> for GossipError {
     }
 }
 
-/// Add what a node knows to the ledger of these keys, in memory. Returns the key of the node.
+/// Add what a node knows to the ledger in `keys`, in memory. Returns the serial number of the node's certificate.
 pub async fn learn(link: &Link, keys: &Keys, scope: Scope, deadline: Instant) -> Result<Serial, GossipError> {
     let request = Request::Get { scope, digest: keys.ledger().digest(scope) };
     let response = call(link, &request, deadline).await?;
@@ -52,7 +60,7 @@ pub async fn learn(link: &Link, keys: &Keys, scope: Scope, deadline: Instant) ->
     Ok(response.serial)
 }
 
-/// Returns when the entry has taken effect at a node, and is on its disk.
+/// Give an entry to a node. Returns when the entry has taken effect there, and is on the node's disk.
 pub async fn tell(link: &Link, entry: Entry, deadline: Instant) -> Result<(), GossipError> {
     let response = call(link, &Request::Add(entry), deadline).await?;
     response.entries.map(drop).map_err(GossipError::Failed)
@@ -71,15 +79,18 @@ fn message(body: &impl Serialize) -> Result<Message, CodecError> {
     Ok(Message { kind: KIND_LEDGER, header: Bytes::new(), body: codec::encode("ledger", body)?.into() })
 }
 
-/// The node's end.
+/// The node's end: execute a request, and return the response.
 pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Message {
-    let response = match codec::decode("ledger", &request.body) {
-        Ok(request) => message(&Response { serial: keys.serial(), entries: execute(&keys, &caller, request).await }),
-        Err(why) => Err(why),
+    let request = match codec::decode("ledger", &request.body) {
+        Ok(request) => request,
+        Err(why) => return Message::refused(why.to_string()),
     };
-    response.unwrap_or_else(|why| Message::refused(why.to_string()))
+    let serial = keys.serial();
+    let entries = execute(&keys, &caller, request).await;
+    message(&Response { serial, entries }).unwrap_or_else(|why| Message::refused(why.to_string()))
 }
 
+/// Returns the entries for the response, or why the request is not allowed or has failed.
 async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<Entry>, String> {
     match request {
         Request::Get { scope: Scope::All, .. } | Request::Add(_) if caller.limit.is_some() => {

@@ -1,4 +1,14 @@
 //! The handshake: before the first message, both ends identify themselves and check each other.
+//!
+//! An address does not prove who listens there: the port may belong to another cluster by now, or to a node that has lost
+//! its disk. So the caller sends a [`Hello`], such as "node 1 of this cluster, for node 2". The server responds with one
+//! of these:
+//!
+//! * A [`Welcome`] with its own identity, which the caller checks in turn.
+//! * A *refusal* with a reason, such as a wrong cluster id. The caller may try again.
+//! * A [`Rejection`]: the calling node may never take part, for example because it was removed from the cluster.
+//!
+//! With certificates, the TLS handshake comes first, and this one is encrypted.
 
 use super::frame::{self, Direction, Frame};
 use super::identity::{AdmissionCheck, Identity, NodeId, Rejection, Start};
@@ -43,13 +53,15 @@ enum Denial {
     Rejected(Rejection),
 }
 
-/// The caller's end. `admission` is given between nodes.
+/// The caller's end of the handshake. A node passes `admission` to check the other node; a client passes `None`.
 pub(super) async fn connect(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     hello: &Hello,
     admission: Option<&dyn AdmissionCheck>,
 ) -> Result<Welcome> {
-    send(stream, Direction::Request, KIND_HELLO, &codec::encode("hello", hello).map_err(Error::other)?).await?;
+    let header = codec::encode("hello", hello).map_err(Error::other)?;
+    send(stream, Direction::Request, KIND_HELLO, &header).await?;
+
     let response = frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await?.message;
     match response.kind {
         KIND_HELLO => {}
@@ -57,16 +69,18 @@ pub(super) async fn connect(
         KIND_REJECTED => return Err(rejected(&response.header, |rejection| notify(admission, rejection))),
         other => return Err(refused(format!("unexpected response of kind {other}"))),
     }
+
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
     if let Err(rejection) = admit(&welcome, admission) {
-        // A rejected node that believes it leads calls nobody else, so it is notified here.
+        // Tell the rejected node. It may learn this in no other way: if it believes that it leads, it calls nobody else.
         send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
         return Err(refused(rejection.why));
     }
     Ok(welcome)
 }
 
+/// An error if the server is not the cluster or the node that the caller wants.
 fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<()> {
     if !hello.cluster.is_nil() && welcome.cluster != hello.cluster {
         return Err(refused(format!("it belongs to cluster {}, not {}", welcome.cluster, hello.cluster)));
@@ -85,6 +99,7 @@ fn admit(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> std::resu
     }
 }
 
+/// Tell the admission check of this process, if it has one, that a peer has rejected this process.
 pub(super) fn notify(admission: Option<&dyn AdmissionCheck>, rejection: Rejection) {
     if let Some(admission) = admission {
         admission.expelled(rejection);
@@ -102,8 +117,8 @@ pub(super) fn rejected(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
     }
 }
 
-/// The server's end. Returns the hello if the caller is accepted. `proven`: the role in the caller's certificate, if it
-/// has presented one. `admit`: whether a start of a node may take part.
+/// The server's end of the handshake. Returns the hello if the caller is accepted. `proven` is the role in the caller's
+/// certificate, if it has presented one. `admit` decides whether a start of a node may take part.
 pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Identity,
@@ -111,14 +126,15 @@ pub(super) async fn accept(
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> Result<Hello> {
     let first = match frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await {
+        // This error means that the caller has begun a TLS handshake.
         Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_tls(stream, e).await),
         first => first?.message,
     };
-    let checked = match first.kind {
-        KIND_HELLO => codec::decode::<Hello>("hello", &first.header).map_err(|e| Denial::Refused(e.to_string())),
-        other => Err(Denial::Refused(format!("the first message must be a hello, not of kind {other}"))),
-    }
-    .and_then(|hello| check_hello(own, &hello, proven, admit).map(|()| hello));
+
+    let checked = decode_hello(&first).and_then(|hello| {
+        check_hello(own, &hello, proven, admit)?;
+        Ok(hello)
+    });
     match checked {
         Ok(hello) => {
             let welcome = Welcome { cluster: own.cluster, node: own.node, start: own.start };
@@ -137,6 +153,13 @@ pub(super) async fn accept(
     }
 }
 
+fn decode_hello(first: &Message) -> std::result::Result<Hello, Denial> {
+    match first.kind {
+        KIND_HELLO => codec::decode("hello", &first.header).map_err(|e| Denial::Refused(e.to_string())),
+        other => Err(Denial::Refused(format!("the first message must be a hello, not of kind {other}"))),
+    }
+}
+
 /// Respond without TLS to a caller that uses it. The caller cannot decode the response, but sees that it is not TLS.
 async fn refuse_tls(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Error) -> Error {
     if send(stream, Direction::Response, KIND_REFUSED, why.to_string().as_bytes()).await.is_ok() {
@@ -145,6 +168,7 @@ async fn refuse_tls(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Err
     why
 }
 
+/// Decide whether to accept a caller. The parameters are those of [`accept`].
 fn check_hello(
     own: &Identity,
     hello: &Hello,
@@ -152,22 +176,26 @@ fn check_hello(
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> std::result::Result<(), Denial> {
     let refused = |why: String| Err(Denial::Refused(why));
-    let is_client_of_any_cluster = hello.cluster.is_nil() && hello.node.is_none();
+
+    // The caller's cluster was replaced by this one. Its nodes may never take part again; its clients get the reason.
     if lineage::supersedes(own.cluster, hello.cluster) {
         let rejection = Rejection::superseded(hello.cluster, own.cluster);
-        return Err(if hello.node.is_some() && proven != Some(Role::Client) {
-            Denial::Rejected(rejection)
-        } else {
-            Denial::Refused(rejection.why)
-        });
+        let is_node = hello.node.is_some() && proven != Some(Role::Client);
+        return Err(if is_node { Denial::Rejected(rejection) } else { Denial::Refused(rejection.why) });
     }
+
+    // The caller must have reached the cluster and the node that it wants.
+    let is_client_of_any_cluster = hello.cluster.is_nil() && hello.node.is_none();
     if hello.cluster != own.cluster && !is_client_of_any_cluster {
-        let (ours, theirs) = (own.cluster, hello.cluster);
+        let ours = own.cluster;
+        let theirs = hello.cluster;
         return refused(format!("cluster id mismatch: this node belongs to {ours}, the caller to {theirs}"));
     }
     if hello.expected.is_some() && hello.expected != own.node {
         return refused(format!("this is {}, but the caller expects {}", name(own.node), name(hello.expected)));
     }
+
+    // A client needs no admission, but a node does.
     let Some(node) = hello.node else {
         return match hello.purpose {
             Purpose::Client => Ok(()),
@@ -187,13 +215,14 @@ fn name(node: Option<NodeId>) -> String {
     node.map_or("not a node".into(), |node| format!("node {node}"))
 }
 
+/// Send one frame of the handshake. It has no body.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), direction: Direction, kind: u8, header: &[u8]) -> Result<()> {
     let message = Message { kind, header: Bytes::copy_from_slice(header), body: Bytes::new() };
     stream.write_all(&Frame { direction, call: 0, message }.head()).await?;
     stream.flush().await
 }
 
-/// The other end exists, but the connection may not be used.
+/// The error for a connection whose other end has responded, but which may not be used.
 fn refused(why: String) -> Error {
     Error::new(ErrorKind::PermissionDenied, why)
 }

@@ -1,4 +1,8 @@
 //! Who a process is, and whether it may take part.
+//!
+//! In each handshake, both ends present their [`Identity`]. A node id alone is not enough. For example, node 2 starts
+//! from an old copy of its data directory, and has forgotten a vote. If it voted again, a term could get two leaders. So
+//! a node also describes its [`Start`], and the [`AdmissionCheck`] of the other end may answer with a [`Rejection`].
 
 use super::keys::{Keys, Limit};
 use super::message::{KIND_REJECTED, Message, Purpose, SUPERSEDED};
@@ -12,17 +16,19 @@ pub type NodeId = u64;
 /// How a process identifies itself; the other end of every handshake checks it.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// Nil: a client that accepts any cluster.
+    /// The id of the cluster. It is nil for a client that accepts any cluster.
     pub cluster: uuid::Uuid,
     /// `None`: a client (a mount without a replica, the CLI).
     pub node: Option<NodeId>,
     /// All zeros for a client.
     pub start: Start,
-    /// With keys, every connection is encrypted and both ends prove their role. Without them, none is.
+    /// With a certificate, every connection is encrypted and both ends prove their role. Without one, nothing is
+    /// encrypted.
     pub keys: Option<Keys>,
 }
 
-/// One start of a node. It reveals a data directory that was emptied or replaced by an old copy.
+/// One start of a node. From these values, other nodes notice a data directory that was emptied or replaced by an old
+/// copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Start {
     /// Chosen at random when the data directory was created.
@@ -40,7 +46,7 @@ pub trait AdmissionCheck: Send + Sync + 'static {
     /// `Err`: this start of this node may never take part.
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection>;
 
-    /// A peer has rejected this process.
+    /// Called when a peer has rejected this process.
     fn expelled(&self, rejection: Rejection);
 }
 
@@ -59,6 +65,7 @@ impl Rejection {
         Rejection { removed: false, why: format!("{SUPERSEDED}{old} with cluster {new}") }
     }
 
+    /// Whether the node was rejected because its cluster was [replaced](super::lineage).
     pub fn is_superseded(&self) -> bool {
         self.why.starts_with(SUPERSEDED)
     }
@@ -80,8 +87,8 @@ pub struct Caller {
     pub node: Option<NodeId>,
     pub start: Start,
     pub purpose: Purpose,
-    /// Identifies the caller's key; 0: there are no keys.
+    /// A number that identifies the caller's certificate; 0 if the connection uses no certificates.
     pub key: u64,
-    /// What the caller may use. `None`: everything.
+    /// What the caller's scoped certificate allows. `None`: the caller may use everything.
     pub limit: Option<Arc<Limit>>,
 }

@@ -1,14 +1,21 @@
 //! The id of a recovered cluster says which cluster it replaces.
 //!
+//! After the loss of a majority, `keelfs recover` makes a new cluster from a remaining node. Nodes and clients of the old
+//! cluster may come back later, and must learn that their cluster was replaced. For example, cluster A is recovered at
+//! entry 90, which gives cluster B. The id of B has the same *family* as that of A, counts one recovery, and names entry
+//! 90. So B [supersedes] A.
+//!
 //! Every node and every handshake has the id anyway. So all members of a recovered cluster, also those that join later,
 //! recognise the nodes and clients of its predecessors, and a client that reaches both knows which one is current. The
-//! id is a UUID of version 8, whose content RFC 9562 leaves open:
+//! id is a UUID of version 8, whose content RFC 9562 leaves open. From the highest bit to the lowest:
 //!
 //! | bits | content |
 //! |---|---|
 //! | 40 | the family: a hash of the first cluster's id |
 //! | 8 | random |
-//! | 4, 12, 2 | the version; a checksum, because users can choose the id of a first cluster; the variant |
+//! | 4 | the version of the UUID |
+//! | 12 | a checksum, because users can choose the id of a first cluster, which may then have version 8 too |
+//! | 2 | the variant of the UUID |
 //! | 6 | the number of recoveries since the first cluster |
 //! | 40 | the last log entry of the predecessor |
 //! | 16 | random |
@@ -16,33 +23,50 @@
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Where a part of the id is: its lowest bit, and its width.
-type Part = (u32, u32);
-const FAMILY: Part = (88, 40);
-const VERSION: Part = (76, 4);
-const CHECKSUM: Part = (64, 12);
-const RECOVERIES: Part = (56, 6);
-const ENTRY: Part = (16, 40);
+/// A range of bits in the id.
+#[derive(Clone, Copy)]
+struct BitField {
+    lowest_bit: u32,
+    width: u32,
+}
+
+const FAMILY: BitField = BitField { lowest_bit: 88, width: 40 };
+const VERSION: BitField = BitField { lowest_bit: 76, width: 4 };
+const CHECKSUM: BitField = BitField { lowest_bit: 64, width: 12 };
+const RECOVERIES: BitField = BitField { lowest_bit: 56, width: 6 };
+const ENTRY: BitField = BitField { lowest_bit: 16, width: 40 };
+
+/// The version of UUIDs with custom content.
+const CUSTOM_VERSION: u64 = 8;
 
 /// The id of a cluster that continues this one after the given log entry.
 pub fn successor(cluster: Uuid, entry: u64) -> Uuid {
-    let Lineage { family, recoveries, .. } = Lineage::of(cluster);
-    let parts = [(FAMILY, family), (VERSION, 8), (RECOVERIES, recoveries + 1), (ENTRY, entry)];
-    let id = parts.into_iter().fold(Uuid::new_v4().as_u128(), |id, (part, value)| with(id, part, value));
-    Uuid::from_u128(with(id, CHECKSUM, checksum(id)))
+    let predecessor = Lineage::of(cluster);
+    // A random UUID supplies the random bits and the variant.
+    let mut id = Uuid::new_v4().as_u128();
+    id = FAMILY.set(id, predecessor.family);
+    id = VERSION.set(id, CUSTOM_VERSION);
+    id = RECOVERIES.set(id, predecessor.recoveries + 1);
+    id = ENTRY.set(id, entry);
+    id = CHECKSUM.set(id, checksum(id));
+    Uuid::from_u128(id)
 }
 
 /// Whether `cluster` was recovered from `other`, directly or not.
 pub fn supersedes(cluster: Uuid, other: Uuid) -> bool {
-    let (new, old) = (Lineage::of(cluster), Lineage::of(other));
-    new.family == old.family && new.recoveries > old.recoveries && new.entry >= old.entry
+    let new = Lineage::of(cluster);
+    let old = Lineage::of(other);
+    let is_later = new.recoveries > old.recoveries && new.entry >= old.entry;
+    new.family == old.family && is_later
 }
 
-/// The last log entry of the predecessor. `None`: the cluster has none.
+/// The last log entry of the predecessor. `None`: the cluster has no predecessor.
 pub fn recovered_at(cluster: Uuid) -> Option<u64> {
-    Some(Lineage::of(cluster)).filter(|lineage| lineage.recoveries > 0).map(|lineage| lineage.entry)
+    let lineage = Lineage::of(cluster);
+    (lineage.recoveries > 0).then_some(lineage.entry)
 }
 
+/// What the id of a cluster says about its predecessors.
 struct Lineage {
     family: u64,
     recoveries: u64,
@@ -52,29 +76,37 @@ struct Lineage {
 impl Lineage {
     fn of(cluster: Uuid) -> Lineage {
         let id = cluster.as_u128();
-        if get(id, VERSION) == 8 && get(id, CHECKSUM) == checksum(id) {
-            Lineage { family: get(id, FAMILY), recoveries: get(id, RECOVERIES), entry: get(id, ENTRY) }
+        let is_recovered = VERSION.get(id) == CUSTOM_VERSION && CHECKSUM.get(id) == checksum(id);
+        if is_recovered {
+            Lineage { family: FAMILY.get(id), recoveries: RECOVERIES.get(id), entry: ENTRY.get(id) }
         } else {
-            Lineage { family: xxh3_64(cluster.as_bytes()) & highest(FAMILY), recoveries: 0, entry: 0 }
+            // Any other id is that of a first cluster.
+            Lineage { family: xxh3_64(cluster.as_bytes()) & FAMILY.value_max(), recoveries: 0, entry: 0 }
         }
     }
 }
 
+/// The checksum of all bits of an id except those of the checksum itself.
 fn checksum(id: u128) -> u64 {
-    xxh3_64(&with(id, CHECKSUM, 0).to_be_bytes()) & highest(CHECKSUM)
+    let without_checksum = CHECKSUM.set(id, 0);
+    xxh3_64(&without_checksum.to_be_bytes()) & CHECKSUM.value_max()
 }
 
-fn highest((_, width): Part) -> u64 {
-    (1 << width) - 1
-}
+impl BitField {
+    fn value_max(self) -> u64 {
+        (1 << self.width) - 1
+    }
 
-fn get(id: u128, part: Part) -> u64 {
-    (id >> part.0) as u64 & highest(part)
-}
+    fn get(self, id: u128) -> u64 {
+        (id >> self.lowest_bit) as u64 & self.value_max()
+    }
 
-/// A value that does not fit becomes the highest one.
-fn with(id: u128, part: Part, value: u64) -> u128 {
-    id & !(u128::from(highest(part)) << part.0) | u128::from(value.min(highest(part))) << part.0
+    /// The id with this value in the field. A value that does not fit becomes the highest value that does.
+    fn set(self, id: u128, value: u64) -> u128 {
+        let mask = u128::from(self.value_max()) << self.lowest_bit;
+        let bits = u128::from(value.min(self.value_max())) << self.lowest_bit;
+        (id & !mask) | bits
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,14 @@
 //! A link: the calling end of one connection.
 //!
-//! A link connects when it is first used, and again after its connection was lost. Requests are written in the order in
-//! which the calls were started; responses are matched by call number.
+//! A link connects when it is first used, and again after its connection was lost. Each connection has a task, which
+//! writes the queued requests and reads the responses. For example, a mount starts a slow read as call 1, and then a
+//! lookup as call 2. The response to call 2 arrives first, and the task hands it to the caller that waits for that number.
+//!
+//! Invariants:
+//!
+//! * Requests are written in the order in which the calls were started.
+//! * A request is never sent twice. If the connection is lost, all its calls fail, and the next call connects again.
+//! * At most one connection attempt runs at a time. Calls that wait for it share its result.
 
 use super::frame::{self, Direction, Frame, Outgoing, WriteDeadline, write_frames};
 use super::handshake::{self, Hello};
@@ -29,6 +36,8 @@ use tokio::time::timeout_at;
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 /// Frames queued for the writer.
 const QUEUE_FRAMES_MAX: usize = 256;
+/// The buffer for reading responses.
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// Time limit of one connection attempt, whatever the deadline of the call is.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// If the other end refuses the handshake (wrong keys, wrong cluster), it usually does so again. So the next attempt
@@ -44,17 +53,21 @@ pub struct Link {
     state: Arc<LinkState>,
 }
 
+/// What the clones of a link share.
 struct LinkState {
     own: Identity,
     address: SocketAddr,
+    /// The node that must respond at the address. `None`: any node of the cluster.
     expected: Option<NodeId>,
     purpose: Purpose,
+    /// Checks the other end, on a link between nodes.
     admission: Option<Arc<dyn AdmissionCheck>>,
     /// The lock is fair, so requests are written in the order in which the calls were started.
     connection: Arc<tokio::sync::Mutex<Option<Connection>>>,
     failures: Mutex<Failures>,
     /// Logs refusals.
     refused: Repeated,
+    /// One permit for each byte of the requests in flight.
     in_flight: Arc<Semaphore>,
 }
 
@@ -63,7 +76,9 @@ type ConnectionGuard = OwnedMutexGuard<Option<Connection>>;
 /// Failed connection attempts.
 #[derive(Default)]
 struct Failures {
+    /// The number of all failed attempts of this link.
     count: u64,
+    /// The error of the last failed attempt.
     last: Option<NetError>,
     /// Refused handshakes in a row.
     refusals: u32,
@@ -71,20 +86,25 @@ struct Failures {
     retry_at: Option<Instant>,
 }
 
+/// The callers' handle to an established connection and its task.
 struct Connection {
+    /// The requests to be written. It is closed when the connection is lost.
     queue: mpsc::Sender<Outgoing>,
     writer: Arc<Writer>,
     pending: Arc<PendingCalls>,
+    /// The number of the next call.
     next_call: u64,
 }
 
-/// Calls that wait for their responses; after the connection was lost, the reason.
+/// The calls of one connection that wait for their responses.
 struct PendingCalls {
+    /// Where to deliver each response, by call number. `Err`: the connection was lost, for this reason.
     calls: Mutex<Result<HashMap<u64, oneshot::Sender<Message>>, String>>,
 }
 
 impl Link {
-    /// `expected`: the node that must respond at this address (`None`: any node of the cluster).
+    /// A link that connects at its first call. `expected` is the node that must respond at this address; with `None`,
+    /// any node of the cluster may.
     pub fn new(own: Identity, address: SocketAddr, expected: Option<NodeId>, purpose: Purpose) -> Link {
         Link::with_admission(own, address, expected, purpose, None)
     }
@@ -107,9 +127,17 @@ impl Link {
         purpose: Purpose,
         admission: Option<Arc<dyn AdmissionCheck>>,
     ) -> Link {
-        let (connection, in_flight) = (Default::default(), Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)));
-        let (failures, refused) = Default::default();
-        let state = LinkState { own, address, expected, purpose, admission, connection, failures, refused, in_flight };
+        let state = LinkState {
+            own,
+            address,
+            expected,
+            purpose,
+            admission,
+            connection: Arc::default(),
+            failures: Mutex::default(),
+            refused: Repeated::default(),
+            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
+        };
         Link { state: Arc::new(state) }
     }
 
@@ -119,7 +147,8 @@ impl Link {
 
     /// Send a message and wait for the response until the deadline.
     pub async fn call(&self, message: Message, deadline: Instant) -> Result<Message, NetError> {
-        self.start(message, deadline).await?.await
+        let response = self.start(message, deadline).await?;
+        response.await
     }
 
     /// Queue a message and return a future of the response, for pipelining. Messages are sent in the order of these
@@ -131,14 +160,18 @@ impl Link {
     ) -> Result<impl Future<Output = Result<Message, NetError>> + Send + 'static + use<>, NetError> {
         let address = self.state.address;
         let bytes = checked_bytes(&message)?;
-        let queued = timeout_at(deadline.into(), self.state.clone().queue(message, bytes));
-        let call = queued
-            .await
-            .map_err(|_| NetError::Connect { address, why: "not connected before the deadline".into() })??;
+        let queued = timeout_at(deadline.into(), self.state.clone().queue(message, bytes)).await;
+        let call = match queued {
+            Ok(result) => result?,
+            Err(_elapsed) => {
+                return Err(NetError::Connect { address, why: "not connected before the deadline".into() });
+            }
+        };
         Ok(call.response(address, deadline))
     }
 }
 
+/// The bytes of a message's header and body together. An error if either is too large for a frame.
 fn checked_bytes(message: &Message) -> Result<u32, NetError> {
     let too_large = |what, length, limit| Err(NetError::TooLarge { what, length, limit });
     match (message.header.len(), message.body.len()) {
@@ -149,38 +182,51 @@ fn checked_bytes(message: &Message) -> Result<u32, NetError> {
 }
 
 impl LinkState {
+    /// Queue a request of this many bytes. Connects first if there is no working connection.
     async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<QueuedCall, NetError> {
         let broken = |why: String| NetError::Broken { address: self.address, why };
+
+        // Wait for the earlier calls to be queued, and for space among the bytes in flight.
         let failures_before = self.failures.lock().count;
-        let mut connection = self.connection.clone().lock_owned().await;
+        let mut guard = self.connection.clone().lock_owned().await;
         self.check_failures(failures_before)?;
         let permit = self.in_flight.clone().acquire_many_owned(bytes).await.map_err(|e| broken(e.to_string()))?;
-        if connection.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
-            // The attempt has its own task, which holds the lock. Otherwise calls whose deadline is shorter than the
-            // time to connect would start it again and again.
-            let connecting = self.clone().spawn_connect(connection);
-            connection = connecting.await.map_err(|e| broken(e.to_string()))??;
+
+        if guard.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
+            // The attempt has its own task, which holds the lock and returns it. Otherwise calls whose deadline is
+            // shorter than the time to connect would start the attempt again and again.
+            let connecting = self.clone().spawn_connect(guard);
+            guard = connecting.await.map_err(|e| broken(e.to_string()))??;
         }
-        let Some(live) = &mut *connection else { return Err(broken("no connection".into())) };
-        let number = live.next_call;
-        live.next_call += 1;
-        let response = live.pending.add(number).map_err(broken)?;
-        let (pending, admission) = (live.pending.clone(), self.admission.clone());
-        let call = QueuedCall { number, response, pending, admission, _permit: permit };
+        let Some(connection) = &mut *guard else { return Err(broken("no connection".into())) };
+
+        // Register the call before its request is sent, so that the response finds it.
+        let number = connection.next_call;
+        connection.next_call += 1;
+        let response = connection.pending.add(number).map_err(broken)?;
+        let pending = connection.pending.clone();
+        let call = QueuedCall { number, response, pending, admission: self.admission.clone(), _permit: permit };
+
         let frame = Frame { direction: Direction::Request, call: number, message };
-        // `call` holds the permit, because it must last until the response arrives.
+        // The permit is in `call` and not here, because it must last until the response arrives.
         let outgoing = Outgoing { frame, permits: Vec::new() };
-        let place = live.queue.reserve().await.map_err(|_| broken("closed before the message was sent".into()))?;
-        // With other calls in flight, more may follow at once, and the link's task writes them together.
-        if self.in_flight.available_permits() + bytes as usize == IN_FLIGHT_BYTES_MAX {
-            live.writer.write_now(|| place.send(outgoing));
+        let slot = connection.queue.reserve().await.map_err(|_| broken("closed before the message was sent".into()))?;
+
+        // A single call is written on this thread. With other calls in flight, more may follow at once, and the link's
+        // task writes them together.
+        let is_only_call = self.in_flight.available_permits() + bytes as usize == IN_FLIGHT_BYTES_MAX;
+        if is_only_call {
+            connection.writer.write_now(|| slot.send(outgoing));
         } else {
-            place.send(outgoing);
+            slot.send(outgoing);
         }
         Ok(call)
     }
 
-    /// Calls that waited for the lock during a failed attempt share its error. If each started its own attempt, they
+    /// Returns the error of the last connection attempt, if this call should not make an attempt of its own: during the
+    /// pause after a refusal, or if an attempt has failed since the count of failures was `count_before`.
+    ///
+    /// So calls that waited for the lock during a failed attempt share its error. If each started its own attempt, they
     /// would time out one after the other.
     fn check_failures(&self, count_before: u64) -> Result<(), NetError> {
         let failures = self.failures.lock();
@@ -191,16 +237,26 @@ impl LinkState {
         }
     }
 
+    /// Remember a failed connection attempt. After a refused handshake, start a pause.
     fn note_failure(&self, why: &NetError) {
         let mut failures = self.failures.lock();
         failures.count += 1;
         failures.last = Some(why.clone());
-        let is_refusal = why.is_failed_handshake();
-        let pause = REFUSED_PAUSE.saturating_mul(1 << failures.refusals.min(16)).min(REFUSED_PAUSE_MAX);
-        failures.retry_at = is_refusal.then(|| Instant::now() + pause);
-        failures.refusals = if is_refusal { failures.refusals + 1 } else { 0 };
-        // An operator has to fix this. Nodes have one control link to each peer, so only that one logs it.
-        if is_refusal && self.admission.is_some() && self.purpose == Purpose::Control {
+        if !why.is_failed_handshake() {
+            failures.retry_at = None;
+            failures.refusals = 0;
+            return;
+        }
+
+        // The limit on the doublings prevents an overflow.
+        let doublings = failures.refusals.min(16);
+        let pause = REFUSED_PAUSE.saturating_mul(1 << doublings).min(REFUSED_PAUSE_MAX);
+        failures.retry_at = Some(Instant::now() + pause);
+        failures.refusals += 1;
+
+        // An operator has to fix a refusal. A node has one control link to each peer, so only that link logs it.
+        let is_between_nodes = self.admission.is_some();
+        if is_between_nodes && self.purpose == Purpose::Control {
             self.refused.warn("", why);
         }
     }
@@ -210,23 +266,31 @@ impl LinkState {
         tokio::spawn(self.connect_locked(connection))
     }
 
-    async fn connect_locked(self: Arc<Self>, mut connection: ConnectionGuard) -> Result<ConnectionGuard, NetError> {
-        *connection = None;
-        *connection = Some(self.connect().await.inspect_err(|e| self.note_failure(e))?);
+    /// Replace the connection in `guard` with a new one, and return the guard.
+    async fn connect_locked(self: Arc<Self>, mut guard: ConnectionGuard) -> Result<ConnectionGuard, NetError> {
+        *guard = None;
+        match self.connect().await {
+            Ok(connection) => *guard = Some(connection),
+            Err(why) => {
+                self.note_failure(&why);
+                return Err(why);
+            }
+        }
         self.failures.lock().refusals = 0;
-        Ok(connection)
+        Ok(guard)
     }
 
     async fn connect(&self) -> Result<Connection, NetError> {
         let address = self.address;
         match tokio::time::timeout(CONNECT_TIME, self.connect_and_shake_hands()).await {
-            Ok(Ok((wire, peer))) => Ok(Connection::run(wire, peer)),
+            Ok(Ok((wire, certificate))) => Ok(Connection::run(wire, certificate)),
             Ok(Err(e)) => Err(connect_error(address, &e)),
-            Err(_) => Err(NetError::Connect { address, why: "no response".into() }),
+            Err(_elapsed) => Err(NetError::Connect { address, why: "no response".into() }),
         }
     }
 
-    /// Returns the server too, if this process has keys.
+    /// Open a connection, and complete its handshakes. Also returns the server's certificate, if this process uses
+    /// certificates.
     async fn connect_and_shake_hands(&self) -> std::io::Result<(Wire, Option<PeerCertificate>)> {
         let hello = Hello {
             cluster: self.own.cluster,
@@ -235,27 +299,34 @@ impl LinkState {
             purpose: self.purpose,
             expected: self.expected,
         };
+
         let wire = wire::dial(self.address, self.purpose).await?;
-        let (mut wire, peer) = match &self.own.keys {
-            Some(keys) => Box::pin(tls::connect(wire, keys)).await.map(|(wire, peer)| (wire, Some(peer)))?,
+        let (mut wire, certificate) = match &self.own.keys {
+            Some(keys) => {
+                let (encrypted, certificate) = Box::pin(tls::connect(wire, keys)).await?;
+                (encrypted, Some(certificate))
+            }
             None => (wire, None),
         };
-        let mut both = tokio::io::join(&mut wire.read, &mut wire.write);
-        // If the server does not accept our certificate, the error comes with its first response.
-        handshake::connect(&mut both, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
-        Ok((wire, peer))
+
+        let mut stream = tokio::io::join(&mut wire.read, &mut wire.write);
+        // If the server does not accept our certificate, the TLS error comes only with its first response.
+        handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
+        Ok((wire, certificate))
     }
 }
 
+/// Classify the error of a connection attempt.
 fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
     if let Some(&why) = error.get_ref().and_then(|inner| inner.downcast_ref::<DateError>()) {
         return NetError::CertificateDate { address, why };
     }
+
+    // The kernel reports `PermissionDenied` too, for a firewall. Unlike the errors of this crate, it has an error number.
+    let is_from_kernel = error.raw_os_error().is_some();
     match error.kind() {
-        // A process responded, but refused the handshake or speaks another protocol. The kernel denies for a firewall.
-        ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::Unsupported
-            if error.raw_os_error().is_none() =>
-        {
+        // A process has responded, but refused the handshake or speaks another protocol.
+        ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::Unsupported if !is_from_kernel => {
             NetError::Handshake { address, why: error.to_string() }
         }
         ErrorKind::ConnectionRefused => NetError::Connect { address, why: NOTHING_LISTENS.into() },
@@ -264,18 +335,20 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
 }
 
 impl Connection {
-    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the key of the
-    /// other end is no longer accepted.
-    fn run(Wire { read, write }: Wire, peer: Option<PeerCertificate>) -> Connection {
+    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the certificate
+    /// of the other end is no longer accepted.
+    fn run(Wire { read, write }: Wire, certificate: Option<PeerCertificate>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
         let writer = Arc::new(Writer::new(Box::pin(write_requests(write, frames))));
-        let (task_pending, task_writer) = (pending.clone(), writer.clone());
+
+        let task_pending = pending.clone();
+        let task_writer = writer.clone();
         tokio::spawn(async move {
             let why = tokio::select! {
                 why = task_writer.drive() => why,
                 why = read_responses(read, &task_pending) => why,
-                why = tls::no_longer_accepted(peer) => format!("this node is no longer accepted: {why}"),
+                why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
             };
             task_writer.close();
             task_pending.fail(why);
@@ -284,6 +357,7 @@ impl Connection {
     }
 }
 
+/// Write the queued requests until that fails or the queue is closed. Returns why the writing has ended.
 async fn write_requests(mut write: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<Outgoing>) -> String {
     match write_frames(&mut write, &mut frames, WriteDeadline::None).await {
         Ok(()) => "the link was dropped".into(),
@@ -291,8 +365,9 @@ async fn write_requests(mut write: impl AsyncWrite + Unpin, mut frames: mpsc::Re
     }
 }
 
+/// Deliver responses to their calls until the connection ends. Returns why it has ended.
 async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls) -> String {
-    let mut read = BufReader::with_capacity(64 << 10, read);
+    let mut read = BufReader::with_capacity(READ_BUFFER_BYTES, read);
     loop {
         match frame::read_frame(&mut read).await {
             Ok(frame) if frame.direction == Direction::Response => pending.complete(frame.call, frame.message),
@@ -303,6 +378,7 @@ async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls) ->
 }
 
 impl PendingCalls {
+    /// Register a call, and return the receiver of its response. `Err`: why the connection was lost.
     fn add(&self, call: u64) -> Result<oneshot::Receiver<Message>, String> {
         let (sender, receiver) = oneshot::channel();
         match &mut *self.calls.lock() {
@@ -312,27 +388,31 @@ impl PendingCalls {
         Ok(receiver)
     }
 
+    /// Hand a response to its caller, if the caller still waits.
     fn complete(&self, call: u64, response: Message) {
-        let sender = self.calls.lock().as_mut().ok().and_then(|calls| calls.remove(&call));
+        let sender = self.remove(call);
         if let Some(sender) = sender {
             // An error means that the call was abandoned.
             let _ = sender.send(response);
         }
     }
 
-    fn remove(&self, call: u64) {
-        if let Ok(calls) = &mut *self.calls.lock() {
-            calls.remove(&call);
+    /// Forget a call, and return the sender of its response if the call was still registered.
+    fn remove(&self, call: u64) -> Option<oneshot::Sender<Message>> {
+        match &mut *self.calls.lock() {
+            Ok(calls) => calls.remove(&call),
+            Err(_) => None,
         }
     }
 
     /// End all calls, because the connection was lost.
     fn fail(&self, why: String) {
-        // Their callers are woken after the lock is released.
+        // Dropping the senders wakes their callers. That happens after the lock is released.
         let calls = std::mem::replace(&mut *self.calls.lock(), Err(why));
         drop(calls);
     }
 
+    /// Why the connection was lost.
     fn failure(&self) -> String {
         self.calls.lock().as_ref().err().cloned().unwrap_or_else(|| "closed".into())
     }
@@ -344,14 +424,16 @@ struct QueuedCall {
     response: oneshot::Receiver<Message>,
     pending: Arc<PendingCalls>,
     admission: Option<Arc<dyn AdmissionCheck>>,
+    /// Counts the bytes of the request as in flight.
     _permit: OwnedSemaphorePermit,
 }
 
 impl QueuedCall {
+    /// Wait for the response. A refusal or a rejection becomes an error.
     async fn response(mut self, address: SocketAddr, deadline: Instant) -> Result<Message, NetError> {
         let message = match timeout_at(deadline.into(), &mut self.response).await {
-            Err(_) => return Err(NetError::Timeout { address }),
-            Ok(Err(_)) => return Err(NetError::Broken { address, why: self.pending.failure() }),
+            Err(_elapsed) => return Err(NetError::Timeout { address }),
+            Ok(Err(_sender_dropped)) => return Err(NetError::Broken { address, why: self.pending.failure() }),
             Ok(Ok(message)) => message,
         };
         let why = match message.kind {

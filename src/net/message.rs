@@ -1,4 +1,7 @@
 //! Messages, what links are for, and why a call can fail.
+//!
+//! Each message has a *kind*, a number that tells the receiver how to decode it. The kinds from 252 on belong to this
+//! crate; the users of links define the others.
 
 use super::tls_error::DateError;
 use bytes::Bytes;
@@ -8,8 +11,8 @@ use std::net::SocketAddr;
 pub(super) const KIND_HELLO: u8 = 255;
 /// A response that gives the reason, as text, why a message was not handled.
 pub(super) const KIND_REFUSED: u8 = 254;
-/// An [`Rejection`](super::Rejection) of the node that gets this message: as the response to a hello or to a later
-/// request.
+/// A [`Rejection`](super::Rejection) of the node that gets this message. A server sends it as the response to a hello or
+/// to a later request, and a caller sends it at the end of the handshake.
 pub(super) const KIND_REJECTED: u8 = 253;
 /// A request or a response of [`gossip`](super::gossip).
 pub(super) const KIND_LEDGER: u8 = 252;
@@ -30,7 +33,7 @@ impl Message {
     }
 }
 
-/// What a link is for; peers keep one of each.
+/// What a link is for. A node keeps one link of each purpose to each other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Purpose {
     /// Votes, heartbeats (which also confirm reads) and leadership transfers.
@@ -72,8 +75,8 @@ pub enum NetError {
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
 pub(super) const NOTHING_LISTENS: &str = "no process listens there";
 
-/// How the reason of a refused handshake begins if the caller's cluster was replaced. All releases decode that
-/// response, so it cannot have another field.
+/// How the reason of a refused handshake begins if the caller's cluster was replaced. The text has to carry this fact:
+/// all releases decode that response, so it cannot get another field.
 pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl NetError {
@@ -87,6 +90,7 @@ impl NetError {
         matches!(self, NetError::Handshake { .. } | NetError::CertificateDate { .. })
     }
 
+    /// Why a certificate was refused, if it was refused only for its dates.
     pub fn date_error(&self) -> Option<DateError> {
         if let NetError::CertificateDate { why, .. } = self { Some(*why) } else { None }
     }

@@ -1,8 +1,13 @@
-//! Bytes ↔ peers.
+//! Connections between nodes, and from clients to nodes: frames, handshake, encryption and timeouts.
 //!
 //! A [`Link`] is one TCP connection that carries many calls at once: each request frame gets one response frame with
-//! the same call number, in any order. A peer keeps one link for each [`Purpose`], so that bulk data never delays a
-//! heartbeat. A [`Server`] accepts links, checks the callers, and passes each message to a [`Handler`].
+//! the same call number, in any order. A [`Server`] accepts links, checks the callers, and passes each message to a
+//! [`Handler`]. Messages are opaque here.
+//!
+//! For example, a leader calls [`Link::call`] with a heartbeat for node 2. The link connects, both ends check each other
+//! in a handshake, and the heartbeat goes out as call 1. The handler of node 2 returns a message, which comes back as the
+//! response to call 1. A node keeps one link to each other node for each [`Purpose`], so that bulk data never delays
+//! that heartbeat.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -14,7 +19,7 @@
 //! | `keys`, `tls_error`, `tls` | certificates, and encryption with them |
 //! | `handshake` | what both ends check before the first message |
 //! | `link`, `writer` | the calling end of a connection |
-//! | `gossip` | how machines learn which keys were invited and revoked |
+//! | `gossip` | how machines learn which certificates were invited and revoked |
 //! | `server`, `responses` | the accepting end |
 //!
 //! Deliberately absent: retries. A link reports whether a message may have arrived ([`NetError::may_have_arrived`]);
@@ -26,12 +31,12 @@
 //! * The bytes in flight are bounded for each link, and for all clients together. A response is not started until there
 //!   is space for it.
 //! * Every call has a deadline.
-//! * A [`AdmissionCheck`] decides which nodes may take part; this module does not know.
+//! * An [`AdmissionCheck`] decides which nodes may take part; this module does not know the members.
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.
-//! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own authority
-//!   whether they are nodes or clients. A certificate names a role but no node id, because a node needs its keys before
-//!   the cluster assigns its id. Cost: the stolen key of one node can impersonate all nodes; but even one node could do
-//!   serious damage.
+//! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own CA whether
+//!   they are nodes or clients. A certificate names a role but no node id, because a node needs its certificate before
+//!   the cluster assigns its id. Cost: the stolen private key of one node can impersonate all nodes; but even one node
+//!   could do serious damage.
 
 mod address;
 mod frame;

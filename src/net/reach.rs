@@ -16,9 +16,11 @@ use uuid::Uuid;
 /// Time for the lookup, the connection and the token together.
 const REACH_TIME: Duration = Duration::from_secs(2);
 
+/// The reason if a process accepts the connection, but does not send the token.
 const TAKEN: &str = "another program listens there";
 
-/// Whether this reason from [`reaches`] would also hold once the new node runs. Nodes of all releases send it as text.
+/// Whether this error of [`reaches`] would remain once the new node runs. It is recognised by its words, because nodes of
+/// all releases send it as text.
 pub fn is_hopeless(why: &str) -> bool {
     why.contains(TAKEN) || why.contains(LOOKUP_FAILED)
 }
@@ -32,14 +34,15 @@ pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOn
         }
         listener => listener?,
     };
-    Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+    let task = tokio::spawn(async move {
         loop {
             if let Ok((mut stream, _)) = listener.accept().await {
                 // On an error, the caller tries again.
                 let _ = stream.write_all(token.as_bytes()).await;
             }
         }
-    })))
+    });
+    Ok(AbortOnDropHandle::new(task))
 }
 
 /// Connect to this address and check that it sends the token. `Err`: why not.
@@ -49,7 +52,8 @@ pub async fn reaches(address: &NodeAddress, token: Uuid) -> Result<(), String> {
         let mut stream = TcpStream::connect(address).await.map_err(|e| e.to_string())?;
         let mut received = [0; 16];
         let read = timeout(REACH_TIME / 2, stream.read_exact(&mut received)).await;
-        if matches!(read, Ok(Ok(_))) && received == *token.as_bytes() { Ok(()) } else { Err(TAKEN.to_string()) }
+        let has_token = matches!(read, Ok(Ok(_))) && received == *token.as_bytes();
+        if has_token { Ok(()) } else { Err(TAKEN.to_string()) }
     };
     timeout(REACH_TIME, attempt).await.unwrap_or_else(|_| Err("no response".into()))
 }

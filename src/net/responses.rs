@@ -1,4 +1,9 @@
 //! The responses of a server: each waits until there is space for it, is made, and is queued for its connection.
+//!
+//! A small request can cause a large response, and a caller may be slow to read it. So the bytes of responses count
+//! against *budgets*, which are semaphores with one permit for each byte. For example, a read of 1 MiB takes 1 MiB of
+//! permits before its handler's future runs. If the file has only 100 bytes, most permits are returned as soon as the
+//! response is made. The others are returned when the response has been written to the connection.
 
 use super::frame::{Direction, Frame, Outgoing};
 use super::message::Message;
@@ -14,8 +19,11 @@ const _: () = assert!(RESPONSE_BYTES_MAX >= FRAME_HEADER_BYTES_MAX + FRAME_BODY_
 
 /// A request in progress, with its permits.
 pub(super) struct CallInProgress {
+    /// The call number of the request, which the response repeats.
     pub number: u64,
+    /// Counts the call against the limit of its connection, until the response is written.
     pub permit: OwnedSemaphorePermit,
+    /// Counts the bytes of the request, until the response is made.
     pub request_bytes: OwnedSemaphorePermit,
 }
 
@@ -45,6 +53,7 @@ impl Responses {
         let message = sendable(response.await);
         drop(call.request_bytes);
         held.resize(message.header.len() + message.body.len()).await?;
+
         let frame = Frame { direction: Direction::Response, call: call.number, message };
         let permits = held.permits.into_iter().chain([call.permit]).collect();
         // An error means that the caller has disconnected.
@@ -65,8 +74,8 @@ impl ResponsePermits {
         Ok(held)
     }
 
-    /// Change the size to this many bytes. To grow, return all permits first: responses that hold some while they wait
-    /// for more could deadlock.
+    /// Change the permits to this many bytes. To grow, all permits are returned first: responses that hold some permits
+    /// while they wait for more could deadlock.
     async fn resize(&mut self, bytes: usize) -> Result<()> {
         let current = self.permits.first().map_or(0, OwnedSemaphorePermit::num_permits);
         if bytes > current {
@@ -79,6 +88,7 @@ impl ResponsePermits {
         Ok(())
     }
 
+    /// Take this many permits from each budget.
     async fn take_all(&mut self, bytes: usize) -> Result<()> {
         for budget in &self.budgets {
             self.permits.push(permits(budget.clone(), bytes).await?);
@@ -97,6 +107,7 @@ fn sendable(message: Message) -> Message {
     }
 }
 
+/// Wait until the budget has `count` permits, and take them.
 pub(super) async fn permits(budget: Arc<Semaphore>, count: usize) -> Result<OwnedSemaphorePermit> {
     budget.acquire_many_owned(count as u32).await.map_err(std::io::Error::other)
 }

@@ -1,5 +1,16 @@
 //! The accepting end of links: which callers are accepted, how much they may use at once, and the way of a request to
 //! its handler and back.
+//!
+//! Each connection has one task. It completes the handshake, and then reads requests and writes responses. Each request
+//! gets a task of its own, which runs the [`Handler`] and queues the response. So a slow request does not delay later
+//! ones on the same connection.
+//!
+//! No caller may exhaust the node's memory, so requests and responses take *permits* from *budgets*, which are
+//! semaphores. For example, a client sends a write of 1 MiB. The request takes one permit for a call of its connection,
+//! and 1 MiB from the budget of all clients. If a budget is used up, the server stops reading from that connection until
+//! other requests end.
+//!
+//! A *peer* is another node. Each connection of a peer has budgets of its own, so clients cannot use up what Raft needs.
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::gossip;
@@ -27,14 +38,13 @@ use tokio_util::task::TaskTracker;
 
 /// Time limit of a handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// Handshakes in progress. If there are this many, the next connection waits for the oldest, which is disconnected if
-/// its handshake takes longer than the shorter time limit. Real callers send their hello at once. So silent connections
-/// cannot keep them out, and after a power failure, when all callers connect at the same time, none is disconnected.
+/// The most handshakes in progress; see [`Handshakes`].
 const HANDSHAKES_MAX: usize = 512;
+/// The time limit of the oldest handshake while another connection waits to begin its own.
 const HANDSHAKE_TIME_CROWDED: Duration = Duration::from_millis(250);
 /// A client that has sent no request for this long is disconnected; its link reconnects when it has a request.
 const CLIENT_IDLE: Duration = Duration::from_secs(300);
-/// The same when there are too many clients and another one needs the place.
+/// An idle client is disconnected after this shorter time if another client was refused because too many are connected.
 const CLIENT_IDLE_CROWDED: Duration = Duration::from_secs(10);
 /// Calls of one connection in progress at one time.
 const CALLS_MAX: usize = 1024;
@@ -49,8 +59,9 @@ const CLIENT_BYTES_MAX: usize = 256 << 20;
 /// Largest header that a client may send: twice the limit of a request, so that a request slightly above it gets an
 /// error instead of a closed connection.
 const CLIENT_HEADER_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
-/// Frames of clients above this size are large, and this many large frames may be arriving at one time.
+/// A frame above this size counts as large.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
+/// The most large frames of clients that may be arriving at one time.
 const LARGE_ARRIVING_MAX: usize = 128;
 /// Bytes of responses in progress to all clients together.
 const CLIENT_RESPONSE_BYTES_MAX: usize = 512 << 20;
@@ -66,12 +77,12 @@ pub trait Handler: Send + Sync + 'static {
         0
     }
 
-    /// Whether this message counts as a use of the caller's key in the ledger.
+    /// Whether this message counts as a use of the caller's certificate, which the ledger records.
     fn is_use_of_key(&self, _message: &Message) -> bool {
         true
     }
 
-    /// A node that has connected here rejects this process.
+    /// Called when a node that has connected here rejects this process.
     fn expelled(&self, _rejection: Rejection) {}
 
     /// `Err`: this start of this node may never take part (see [`AdmissionCheck`](super::AdmissionCheck)).
@@ -84,23 +95,28 @@ pub trait Handler: Send + Sync + 'static {
 struct Accepted {
     wire: Wire,
     hello: Hello,
-    /// `None`: this process has no keys.
-    peer: Option<PeerCertificate>,
+    /// The caller's certificate. `None`: this process uses no certificates.
+    certificate: Option<PeerCertificate>,
 }
 
 /// Accepts links until it is stopped.
 pub struct Server<H> {
     own: Identity,
     handler: Arc<H>,
+    /// One permit for each connected client.
     clients: Arc<Semaphore>,
-    /// Notifies all clients that another one needs a place.
+    /// Tells the connections of idle clients that another client was refused because too many are connected.
     crowded: Notify,
+    /// The budget for the bytes of requests from all clients.
     client_bytes: Arc<Semaphore>,
-    /// Large frames of clients that are arriving.
+    /// One permit for each large frame of a client that is arriving.
     large_arriving: Arc<Semaphore>,
+    /// The budget for the bytes of responses to all clients.
     client_response_bytes: Arc<Semaphore>,
+    /// Logs refused connections.
     refused: Repeated,
     stop: CancellationToken,
+    /// The tasks of all connections and requests.
     tasks: TaskTracker,
 }
 
@@ -128,6 +144,7 @@ impl<H: Handler> Server<H> {
         }
     }
 
+    /// Accept connections forever, and start a task for each.
     async fn accept(self: Arc<Self>, listener: impl Listener) {
         let mut handshakes = Handshakes::default();
         loop {
@@ -137,7 +154,7 @@ impl<H: Handler> Server<H> {
                     let server = self.clone();
                     self.tasks.spawn(async move {
                         let stop = server.stop.clone();
-                        stop.run_until_cancelled(server.connected(wire, address, ended)).await;
+                        stop.run_until_cancelled(server.run_connection(wire, address, ended)).await;
                     });
                 }
                 // Usually there are no file descriptors left: wait for other connections to end.
@@ -149,121 +166,173 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// `ended` is cancelled when the handshake ends. [`Handshakes`] cancels it to end a handshake that takes too long.
-    async fn connected(self: Arc<Self>, wire: Wire, address: SocketAddr, ended: CancellationToken) {
+    /// The task of one connection. `handshake_ended` is cancelled here when the handshake ends. [`Handshakes`] cancels
+    /// it earlier to abort a handshake that takes too long.
+    async fn run_connection(self: Arc<Self>, wire: Wire, address: SocketAddr, handshake_ended: CancellationToken) {
         let handshake = timeout(HANDSHAKE_TIME, self.shake_hands(wire));
-        let result = ended.run_until_cancelled(handshake).await;
-        ended.cancel();
-        match result {
-            Some(Ok(Ok(accepted))) => self.serve(accepted, address).await,
+        let unless_aborted = handshake_ended.run_until_cancelled(handshake).await;
+        handshake_ended.cancel();
+
+        let Some(in_time) = unless_aborted else {
+            tracing::debug!("disconnected {address}: no handshake yet, and other callers are waiting");
+            return;
+        };
+        match in_time {
+            Ok(Ok(accepted)) => self.serve(accepted, address).await,
             // Usually a health probe.
-            Some(Ok(Err(e))) if e.kind() == ErrorKind::UnexpectedEof => {
+            Ok(Err(e)) if e.kind() == ErrorKind::UnexpectedEof => {
                 tracing::debug!("{address} disconnected before the handshake");
             }
-            Some(Ok(Err(e))) => self.refuse(address, &e.to_string()),
-            Some(Err(_)) => self.refuse(address, "no handshake in time"),
-            None => tracing::debug!("disconnected {address}: no handshake yet, and other callers are waiting"),
+            Ok(Err(e)) => self.log_refusal(address, &e.to_string()),
+            Err(_elapsed) => self.log_refusal(address, "no handshake in time"),
         }
     }
 
-    fn refuse(&self, address: SocketAddr, why: &str) {
+    fn log_refusal(&self, address: SocketAddr, why: &str) {
         self.refused.warn(why, format_args!("refused a connection from {address}: {why}"));
     }
 
-    /// Encrypt the connection if this process has keys, and identify the caller.
+    /// Encrypt the connection if this process has a certificate, and identify the caller.
     async fn shake_hands(&self, wire: Wire) -> Result<Accepted> {
-        let (mut wire, peer) = match &self.own.keys {
-            // Boxed, so that the memory of the TLS handshake is freed when it ends, not with the connection.
-            Some(keys) => Box::pin(tls::accept(wire, keys)).await.map(|(wire, peer)| (wire, Some(peer)))?,
+        let (mut wire, certificate) = match &self.own.keys {
+            Some(keys) => {
+                // Boxed, so that the memory of the TLS handshake is freed when it ends, not with the connection.
+                let (encrypted, certificate) = Box::pin(tls::accept(wire, keys)).await?;
+                (encrypted, Some(certificate))
+            }
             None => (wire, None),
         };
-        let mut both = tokio::io::join(&mut wire.read, &mut wire.write);
+
+        let mut stream = tokio::io::join(&mut wire.read, &mut wire.write);
+        let proven_role = certificate.as_ref().map(PeerCertificate::role);
         let admit = |node, start: &Start| self.handler.admit(node, start);
-        let hello = handshake::accept(&mut both, &self.own, peer.as_ref().map(PeerCertificate::role), admit).await?;
-        Ok(Accepted { wire, hello, peer })
+        let hello = handshake::accept(&mut stream, &self.own, proven_role, admit).await?;
+        Ok(Accepted { wire, hello, certificate })
     }
 
-    async fn serve(self: Arc<Self>, Accepted { wire, hello, peer }: Accepted, address: SocketAddr) {
+    /// Read requests and write responses, until either direction ends or the caller's certificate becomes invalid.
+    async fn serve(self: Arc<Self>, Accepted { wire, hello, certificate }: Accepted, address: SocketAddr) {
         let Wire { read, mut write } = wire;
         let Hello { node, start, purpose, .. } = hello;
-        let (key, limit) = peer.as_ref().map_or((0, None), |peer| (peer.key(), peer.limit()));
+        let key = certificate.as_ref().map_or(0, PeerCertificate::id);
+        let limit = certificate.as_ref().and_then(PeerCertificate::limit);
         let caller = Caller { address, node, start, purpose, key, limit };
+
         let disconnected = CancellationToken::new();
-        let _disconnected = disconnected.clone().drop_guard();
-        let (request_bytes, _client) = match node {
+        let _cancel_on_return = disconnected.clone().drop_guard();
+
+        // A peer gets a budget of its own. A client counts against the number of clients, and shares their budgets.
+        let (request_bytes, _client_permit) = match node {
             Some(_) => (Arc::new(Semaphore::new(PEER_BYTES_MAX)), None),
             None => match self.clients.clone().try_acquire_owned() {
                 Ok(permit) => (self.client_bytes.clone(), Some(permit)),
                 Err(_) => {
                     self.crowded.notify_waiters();
-                    return self.refuse(address, "too many clients are connected");
+                    return self.log_refusal(address, "too many clients are connected");
                 }
             },
         };
         let (queue, mut frames) = mpsc::channel(CALLS_MAX);
-        let shared = node.is_none().then(|| self.client_response_bytes.clone());
-        let responses = Responses::new(queue, shared);
+        let shared_budget = node.is_none().then(|| self.client_response_bytes.clone());
+        let responses = Responses::new(queue, shared_budget);
+
         let ended = tokio::select! {
-            ended = self.read_requests(read, &caller, peer.clone(), request_bytes, responses, disconnected) => ended,
+            ended = self.read_requests(read, &caller, certificate.clone(), request_bytes, responses, disconnected) => ended,
             ended = write_frames(&mut write, &mut frames, WriteDeadline::MinimumRate) => ended,
-            why = tls::no_longer_accepted(peer) => return self.refuse(address, &format!("the caller is no longer accepted: {why}")),
+            why = tls::no_longer_accepted(certificate) => {
+                return self.log_refusal(address, &format!("the caller is no longer accepted: {why}"));
+            }
         };
         if let Err(e) = ended {
             tracing::debug!("the connection from {address} ended: {e}");
         }
     }
 
+    /// Read the requests of one connection, and start a task for each. Ends without an error if the caller closes the
+    /// connection, or is a client that stays idle.
+    ///
+    /// `unrecorded` is the caller's certificate, until its use is recorded in the ledger. `disconnected` is cancelled
+    /// when the connection has ended.
     async fn read_requests(
         &self,
         read: impl AsyncRead + Unpin,
         caller: &Caller,
-        mut unrecorded_peer: Option<PeerCertificate>,
+        mut unrecorded: Option<PeerCertificate>,
         request_bytes: Arc<Semaphore>,
         responses: Responses,
         disconnected: CancellationToken,
     ) -> Result<()> {
-        let buffer_bytes = if caller.node.is_some() { PEER_BUFFER_BYTES } else { CLIENT_BUFFER_BYTES };
+        let is_peer = caller.node.is_some();
+        let buffer_bytes = if is_peer { PEER_BUFFER_BYTES } else { CLIENT_BUFFER_BYTES };
         let mut read = BufReader::with_capacity(buffer_bytes, read);
         let calls = Arc::new(Semaphore::new(CALLS_MAX));
         loop {
             let prelude = tokio::select! {
                 biased;
                 prelude = frame::read_prelude(&mut read) => prelude?,
-                () = self.is_idle(&calls), if caller.node.is_none() => None,
+                () = self.idle_timeout(&calls), if !is_peer => None,
             };
             let Some(prelude) = prelude else { return Ok(()) };
             let call_permit = permits(calls.clone(), 1).await?;
             let (frame, bytes_permit) = self.read_request(&mut read, prelude, caller, &request_bytes).await?;
-            if frame.message.kind == KIND_REJECTED && caller.node.is_some() {
+
+            // Rejections and gossip belong to this crate, and do not reach the handler as messages.
+            if frame.message.kind == KIND_REJECTED && is_peer {
                 return Err(handshake::rejected(&frame.message.header, |rejection| self.handler.expelled(rejection)));
             }
             let call = CallInProgress { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
-            if let (KIND_LEDGER, Some(keys)) = (frame.message.kind, &self.own.keys) {
+            if frame.message.kind == KIND_LEDGER
+                && let Some(keys) = &self.own.keys
+            {
                 let response = gossip::respond(keys.clone(), caller.clone(), frame.message);
                 let respond = responses.clone().send(call, keys.ledger().bytes(), response);
                 self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
                 continue;
             }
-            if let Some(peer) = unrecorded_peer.take_if(|_| self.handler.is_use_of_key(&frame.message)) {
-                peer.record_use();
+
+            if let Some(certificate) = &unrecorded
+                && self.handler.is_use_of_key(&frame.message)
+            {
+                certificate.record_use();
+                unrecorded = None;
             }
+
             let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
-            let expected_bytes = self.handler.answer_bytes(&frame.message);
-            // A node may have been rejected since its handshake.
-            let response = match caller.node.map_or(Ok(()), |node| self.handler.admit(node, &caller.start)) {
-                Ok(()) => Either::Left(self.handler.handle(caller, frame.message)),
-                Err(rejection) => Either::Right(ready(rejection.message())),
-            };
-            let respond = responses.clone().send(call, expected_bytes, response).map(drop);
-            match caller.node {
-                // The requests of a peer are completed even if its connection ends; those of a client are not.
-                Some(_) => drop(self.tasks.spawn(respond)),
-                None => drop(self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond))),
-            }
+            self.spawn_request(caller, call, frame.message, &responses, &disconnected);
             if is_large {
-                // tokio runs the newest task first. But the parts of a large file should begin in their order.
+                // tokio runs the newest task first. Let this task begin before the next one is spawned, so that the
+                // parts of a large file begin in their order.
                 tokio::task::yield_now().await;
             }
+        }
+    }
+
+    /// Pass a request to the handler, and start the task that awaits the response and queues it.
+    fn spawn_request(
+        &self,
+        caller: &Caller,
+        call: CallInProgress,
+        request: Message,
+        responses: &Responses,
+        disconnected: &CancellationToken,
+    ) {
+        let expected_bytes = self.handler.answer_bytes(&request);
+        // A node may have been rejected since its handshake.
+        let admitted = match caller.node {
+            Some(node) => self.handler.admit(node, &caller.start),
+            None => Ok(()),
+        };
+        let response = match admitted {
+            Ok(()) => Either::Left(self.handler.handle(caller, request)),
+            Err(rejection) => Either::Right(ready(rejection.message())),
+        };
+        let respond = responses.clone().send(call, expected_bytes, response).map(drop);
+
+        // The requests of a peer are completed even if its connection ends; those of a client are not.
+        if caller.node.is_some() {
+            self.tasks.spawn(respond);
+        } else {
+            self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
         }
     }
 
@@ -282,42 +351,66 @@ impl<H: Handler> Server<H> {
             let permit = permits(request_bytes.clone(), bytes).await?;
             return Ok((prelude.read_rest(read).await?, permit));
         }
+
         let prelude = prelude.within(CLIENT_HEADER_BYTES_MAX, BODY_BYTES_MAX)?;
         let _arriving =
             if bytes > SMALL_FRAME_BYTES { Some(permits(self.large_arriving.clone(), 1).await?) } else { None };
         let frame = prelude.read_rest(read).await?;
-        Ok((frame, permits(request_bytes.clone(), bytes).await?))
+        let permit = permits(request_bytes.clone(), bytes).await?;
+        Ok((frame, permit))
     }
 
-    /// Returns after [`CLIENT_IDLE`], or after [`CLIENT_IDLE_CROWDED`] when another client needs the place of this one.
-    async fn is_idle(&self, calls: &Semaphore) {
+    /// Returns when a client that sends no request from now on should be disconnected: after [`CLIENT_IDLE`], or after
+    /// [`CLIENT_IDLE_CROWDED`] if another client is refused while this one has no call in progress. `calls` is the
+    /// budget for the calls of this client's connection.
+    async fn idle_timeout(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
         let end = Instant::now() + CLIENT_IDLE - CLIENT_IDLE_CROWDED;
-        while timeout_at(end, self.crowded.notified()).await.is_ok() && calls.available_permits() < CALLS_MAX {}
+        loop {
+            let is_over = timeout_at(end, self.crowded.notified()).await.is_err();
+            let has_calls = calls.available_permits() < CALLS_MAX;
+            if is_over || !has_calls {
+                return;
+            }
+        }
     }
 }
 
-/// Handshakes in progress, oldest first: when each began, and a token that is cancelled when it ends.
+/// Limits the number of handshakes in progress.
+///
+/// At [`HANDSHAKES_MAX`], the next connection waits for the oldest handshake, and aborts that handshake when it is older
+/// than [`HANDSHAKE_TIME_CROWDED`]. Real callers send their hello at once. So silent connections cannot keep them out,
+/// and after a power failure, when all callers connect at the same time, none of them is disconnected.
 #[derive(Default)]
 struct Handshakes {
-    in_progress: VecDeque<(Instant, CancellationToken)>,
+    /// Oldest first. Handshakes that have ended are removed only when the queue is full.
+    in_progress: VecDeque<Handshake>,
+}
+
+struct Handshake {
+    begun: Instant,
+    /// Cancelled when the handshake ends, or to abort it.
+    ended: CancellationToken,
 }
 
 impl Handshakes {
-    /// Wait for a place, and return the token of a new handshake.
+    /// Wait until another handshake may begin, and return its token.
     async fn begin(&mut self) -> CancellationToken {
         while self.in_progress.len() >= HANDSHAKES_MAX {
-            self.in_progress.retain(|(_, ended)| !ended.is_cancelled());
-            let Some((begun, oldest)) = self.in_progress.front().filter(|_| self.in_progress.len() >= HANDSHAKES_MAX)
-            else {
+            self.in_progress.retain(|handshake| !handshake.ended.is_cancelled());
+            if self.in_progress.len() < HANDSHAKES_MAX {
                 break;
-            };
-            if timeout_at(*begun + HANDSHAKE_TIME_CROWDED, oldest.cancelled()).await.is_err() {
-                oldest.cancel();
+            }
+
+            let oldest = &self.in_progress[0];
+            let ended_in_time = timeout_at(oldest.begun + HANDSHAKE_TIME_CROWDED, oldest.ended.cancelled()).await;
+            if ended_in_time.is_err() {
+                oldest.ended.cancel();
             }
         }
+
         let ended = CancellationToken::new();
-        self.in_progress.push_back((Instant::now(), ended.clone()));
+        self.in_progress.push_back(Handshake { begun: Instant::now(), ended: ended.clone() });
         ended
     }
 }

@@ -1,9 +1,12 @@
 //! Encryption: TLS 1.3 on a connection, in which both ends prove that they belong to the cluster.
 //!
-//! The caller accepts any node of its own authority, whatever its address is. The server accepts any certificate of its
-//! authority, and learns from it whether the caller is a node or a client; the handshake that follows decides what the
-//! caller may do. A process without keys does not use TLS. If only one end has keys, the connection fails with an error
-//! that says so.
+//! The caller accepts any node with a certificate of the cluster's CA, whatever its address is. The server accepts any
+//! certificate of that CA, and learns from it whether the caller is a node or a client; the handshake that follows
+//! decides what the caller may do. Neither end accepts a revoked certificate.
+//!
+//! A process without a certificate does not use TLS. If only one end has a certificate, the connection fails with an
+//! error that says so. For example, a mount without one sends a plain frame to a node that has one. The node recognises
+//! the first two bytes, and responds with a plain refusal that tells the user what to do.
 
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, PeerCertificate, Role};
@@ -25,45 +28,56 @@ const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller a certifi
 /// Sent to a caller whose certificate names no role.
 const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client's: see `keelfs keys --help`";
 
-/// The caller's end. Returns the encrypted connection, and the server.
+/// The caller's end of the TLS handshake. Returns the encrypted connection, and the server's certificate.
 pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
     let name = Role::Node.server_name();
     let stream = TlsConnector::from(keys.client_config()).connect(name, join(read, write)).await.map_err(described)?;
-    match keys.peer(stream.get_ref().1.peer_certificates()) {
-        Some(peer) if !peer.is_revoked() => Ok((halves(stream), peer)),
+
+    let (_, session) = stream.get_ref();
+    match keys.peer_certificate(session.peer_certificates()) {
+        Some(certificate) if !certificate.is_revoked() => Ok((into_wire(stream), certificate)),
         _ => Err(refused("the certificate of this node was revoked".into())),
     }
 }
 
-/// The server's end. Returns the encrypted connection, and the caller.
+/// The server's end of the TLS handshake. Returns the encrypted connection, and the caller's certificate.
 pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
+    // The first bytes reveal a caller without TLS. They are put back in front of the stream.
     let mut first = [0; 2];
     read.read_exact(&mut first).await?;
-    let both = join(std::io::Cursor::new(first).chain(read), write);
+    let plain = join(std::io::Cursor::new(first).chain(read), write);
     if first == frame::MAGIC {
-        return Err(refuse(both, TLS_REQUIRED).await);
+        return Err(refuse(plain, TLS_REQUIRED).await);
     }
-    match TlsAcceptor::from(keys.server_config()).accept(both).into_fallible().await {
-        Ok(stream) => match keys.peer(stream.get_ref().1.peer_certificates()) {
-            Some(peer) if peer.is_revoked() => Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await),
-            Some(peer) => Ok((halves(stream), peer)),
-            None => Err(refuse(stream, NO_ROLE).await),
-        },
-        Err((why, mut both)) => {
-            linger(&mut both).await;
+
+    match TlsAcceptor::from(keys.server_config()).accept(plain).into_fallible().await {
+        Ok(stream) => {
+            let (_, session) = stream.get_ref();
+            match keys.peer_certificate(session.peer_certificates()) {
+                Some(certificate) if certificate.is_revoked() => {
+                    Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await)
+                }
+                Some(certificate) => Ok((into_wire(stream), certificate)),
+                None => Err(refuse(stream, NO_ROLE).await),
+            }
+        }
+        Err((why, mut plain)) => {
+            linger(&mut plain).await;
             Err(described(why))
         }
     }
 }
 
-async fn refuse(mut both: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> Error {
+/// Send a refusal with this reason to the caller. Returns the error for the server's own end.
+async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> Error {
     let frame = Frame { direction: Direction::Response, call: 0, message: Message::refused(why) };
-    let sent = async {
-        both.write_all(&frame.head()).await?;
-        both.flush().await
+    let send = async {
+        stream.write_all(&frame.head()).await?;
+        stream.flush().await
     };
-    if sent.await.is_ok() {
-        linger(&mut both).await;
+    let sent = send.await;
+    if sent.is_ok() {
+        linger(&mut stream).await;
     }
     refused(why.into())
 }
@@ -74,15 +88,16 @@ pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
     let _ = tokio::time::timeout(LINGER_TIME, tokio::io::copy(read, &mut tokio::io::sink())).await;
 }
 
-/// Resolves, with the reason, when the key of the other end is no longer accepted. `None`: it has none.
-pub(super) async fn no_longer_accepted(peer: Option<PeerCertificate>) -> String {
-    match peer {
-        Some(peer) => peer.refused().await,
+/// Wait until the certificate of the other end is no longer accepted, and return the reason. Without a certificate, this
+/// never returns.
+pub(super) async fn no_longer_accepted(certificate: Option<PeerCertificate>) -> String {
+    match certificate {
+        Some(certificate) => certificate.wait_until_invalid().await,
         None => std::future::pending().await,
     }
 }
 
-fn halves(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wire {
+fn into_wire(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wire {
     let (read, write) = tokio::io::split(stream);
     Wire { read: Box::new(read), write: Box::new(write) }
 }
@@ -91,7 +106,8 @@ fn halves(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wire 
 pub(super) fn described(error: Error) -> Error {
     let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) else { return error };
     match DateError::of(why) {
-        Some(why) => Error::new(ErrorKind::PermissionDenied, why),
+        // The typed error lets the caller tell that waiting may help.
+        Some(date_error) => Error::new(ErrorKind::PermissionDenied, date_error),
         None => refused(describe(why)),
     }
 }

@@ -1,13 +1,19 @@
 //! TLS failures in the words of an operator who has to fix them.
+//!
+//! The errors of rustls name the failed check, such as `UnknownIssuer`. [`describe`] says what that means here: the
+//! certificate belongs to another cluster.
 
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
-/// The remedy depends on who has the authority, so no single command fits.
+/// The advice for a certificate that must be replaced. It names no single command, because the right one depends on which
+/// machine has the CA.
 pub(super) const NEW_KEYS: &str = "for a new certificate, see --new-keys in `keelfs setup --help`";
 
+/// How a node's reason begins if it refuses a revoked certificate.
 pub(super) const REVOKED: &str = "the caller's key was revoked";
 
-/// Whether a node has refused this process for its revoked key. Released nodes send their reason only as text.
+/// Whether a node has refused this process because its certificate is revoked. Released nodes send their reason only as
+/// text.
 pub fn is_revocation(why: &str) -> bool {
     why.contains(REVOKED)
 }
@@ -18,9 +24,10 @@ pub fn is_revocation(why: &str) -> bool {
 pub enum DateError {
     #[error("the certificate is not valid yet, by the clock of this machine: correct that clock if it is behind")]
     NotYetValid,
-    /// Usually it has, and the clock is right.
+    /// Usually the certificate really has expired, and the clock is right.
     #[error("the certificate has expired, by the clock of this machine: correct that clock, or {NEW_KEYS}")]
     Expired,
+    /// The other end has refused our certificate. Its alert does not say which of the two dates is the reason.
     #[error(
         "our certificate has expired or is not valid yet, by the clock of the other end: correct that clock, or \
          {NEW_KEYS}"
@@ -29,6 +36,7 @@ pub enum DateError {
 }
 
 impl DateError {
+    /// `None`: the error is not about the dates of a certificate.
     pub(super) fn of(error: &TlsError) -> Option<DateError> {
         use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
         match error {
@@ -40,6 +48,7 @@ impl DateError {
     }
 }
 
+/// The message for a TLS failure.
 pub(super) fn describe(error: &TlsError) -> String {
     if let Some(error) = DateError::of(error) {
         return error.to_string();

@@ -1,4 +1,7 @@
-//! Connections: TCP sockets, or in a simulation whatever its thread was given.
+//! Raw connections: the byte streams below TLS and frames.
+//!
+//! Normally a connection is a TCP socket. A simulation runs a whole cluster on one thread, and replaces the network: it
+//! gives each server its own [`Listener`], and installs a [`Dialer`] for the outgoing connections of that thread.
 
 use super::message::Purpose;
 use futures_util::FutureExt;
@@ -45,15 +48,18 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
     DIALER.set(Some(dialer));
 }
 
+/// Open a connection, through the dialer of this thread if it has one. The purpose decides how long sent bytes may stay
+/// unacknowledged before the connection counts as lost.
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     match DIALER.with_borrow(Clone::clone) {
         Some(dialer) => dialer.dial(address),
-        None => async move { wire(TcpStream::connect(address).await?, unacknowledged_max) }.boxed(),
+        None => async move { configure(TcpStream::connect(address).await?, unacknowledged_max) }.boxed(),
     }
 }
 
-/// Listen at an address. `with_ipv6`: 0.0.0.0 stands for the addresses of IPv6 too, if the kernel has that protocol.
+/// Listen at an address. If it is 0.0.0.0 and `with_ipv6` is set, listen on all IPv6 addresses too, provided that the
+/// kernel has IPv6.
 pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener> {
     if with_ipv6 && address.ip() == Ipv4Addr::UNSPECIFIED {
         match listen_with_both_protocols(address.port()) {
@@ -77,7 +83,8 @@ impl Listener for TcpListener {
         loop {
             let (stream, address) = TcpListener::accept(self).await?;
             // This fails if the caller has already disconnected, which is no error of the listener.
-            if let Ok(wire) = wire(stream, UNACKNOWLEDGED_MAX) {
+            if let Ok(wire) = configure(stream, UNACKNOWLEDGED_MAX) {
+                // A socket for both protocols reports an IPv4 caller as `::ffff:a.b.c.d`.
                 return Ok((wire, (address.ip().to_canonical(), address.port()).into()));
             }
         }
@@ -86,7 +93,7 @@ impl Listener for TcpListener {
 
 /// Set the options of every socket: small frames are sent at once, and the loss of a peer is noticed even on an idle
 /// connection.
-fn wire(stream: TcpStream, unacknowledged_max: Duration) -> Result<Wire> {
+fn configure(stream: TcpStream, unacknowledged_max: Duration) -> Result<Wire> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(&stream, true)?;
     sockopt::set_tcp_keepidle(&stream, KEEPALIVE_AFTER.min(unacknowledged_max))?;

@@ -1,4 +1,10 @@
-//! The authority of a cluster: it creates the keys of nodes and clients, and revokes them.
+//! The certificate authority (CA) of a cluster: it creates the certificates of nodes and clients, and revokes them.
+//!
+//! The CA is a directory with its certificate `ca.pem`, its private key `ca-key.pem`, and perhaps `revoked.pem`. For
+//! example, [`issue`] generates a private key for a new node, and signs a certificate for it. It writes both to a new
+//! certificate directory, with copies of `ca.pem` and `revoked.pem`. That directory is all that the node needs.
+//!
+//! A new certificate or revocation list is tried before it is written, because `ca-key.pem` may not belong to `ca.pem`.
 
 use super::Keys;
 use super::certificate::{Limit, Role, SCOPED_NAME, Serial, Subject};
@@ -23,15 +29,16 @@ use std::time::{Duration, SystemTime};
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates are valid from this long before they are made, because the clocks of other machines may be behind.
 const BACKDATED: Duration = DAY;
-/// How long a certificate of a node or a client is valid. That of an authority is valid for three times as long.
+/// How long a certificate of a node or a client is valid. That of a CA is valid for three times as long.
 pub const CERTIFICATE_TIME: Duration = Duration::from_secs(3652 * 24 * 3600);
 
-/// An authority's directory, opened to sign something.
+/// The directory of a CA, opened to sign something.
 struct Authority {
     directory: PathBuf,
     trust: Arc<Trust>,
     /// Contents of `revoked.pem`. `None`: nothing was revoked.
     revoked: Option<Vec<u8>>,
+    /// The name and the private key with which the CA signs.
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -40,47 +47,46 @@ impl Authority {
         let text = read(&directory.join(AUTHORITY), Secret::No)?;
         let trust = Trust::parse(&text).map_err(|why| failed("use", directory, &why))?;
         let revoked = read_revoked(directory)?;
-        let path = directory.join(AUTHORITY_KEY);
-        let key = String::from_utf8_lossy(&read(&path, Secret::Yes)?).into_owned();
-        check_unencrypted(AUTHORITY_KEY, key.as_bytes())?;
-        let key = KeyPair::from_pem(&key).map_err(|why| failed("use", &path, &why))?;
-        Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority(), key) })
+
+        let key_path = directory.join(AUTHORITY_KEY);
+        let key_text = String::from_utf8_lossy(&read(&key_path, Secret::Yes)?).into_owned();
+        check_unencrypted(AUTHORITY_KEY, key_text.as_bytes())?;
+        let key = KeyPair::from_pem(&key_text).map_err(|why| failed("use", &key_path, &why))?;
+        Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
-    /// The keys that were revoked so far. Fails if the list is damaged: a new one would lack them.
+    /// A ledger with the revocations in `revoked.pem`. Fails if that list is damaged, because a new list would then lack
+    /// its revocations.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
         let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
         Ok(Ledger::new(self.trust.clone(), lists))
     }
 
-    /// The holders of the certificates in this file: at least one. Fails if this authority has not signed them all.
+    /// The holders of the certificates in this file: at least one. Fails if this CA has not signed them all.
     fn holders(&self, path: &Path) -> Result<Vec<Subject>> {
         let all = certificates("the file", &read(path, Secret::No)?)?;
-        let holder = |chain: &[CertificateDer]| {
-            self.trust.check_file("the certificate", chain)?;
-            Subject::of(&chain[0]).ok_or_else(|| KeysError::new("it is neither a node's nor a client's".into()))
-        };
-        // A holder's certificate may be followed by those of its issuers.
-        all.chunk_by(|_, next| Subject::of(next).is_none()).map(holder).collect()
+        // A holder's certificate may be followed by those of its issuers. They name no role, and belong to its chain.
+        let chains = all.chunk_by(|_, next| Subject::of(next).is_none());
+        chains.map(|chain| self.holder(chain)).collect()
     }
 
-    /// A list of revoked keys, in PEM form.
+    /// The holder of the first certificate in this chain. Fails unless the chain is valid now.
+    fn holder(&self, chain: &[CertificateDer]) -> Result<Subject> {
+        self.trust.check_file("the certificate", chain)?;
+        Subject::of(&chain[0]).ok_or_else(|| KeysError::new("it is neither a node's nor a client's".into()))
+    }
+
+    /// A signed list of these revocations, in PEM form.
     fn sign(&self, revoked: &Revoked) -> Result<String> {
         let now = SystemTime::now();
-        let entry = |(serial, since): (&Vec<u8>, &UnixTime)| RevokedCertParams {
-            serial_number: SerialNumber::from_slice(serial),
-            revocation_time: (SystemTime::UNIX_EPOCH + Duration::from_secs(since.as_secs())).into(),
-            reason_code: None,
-            invalidity_date: None,
-        };
         let list = CertificateRevocationListParams {
             this_update: now.into(),
             // The format demands a time; nobody checks it.
             next_update: (now + CERTIFICATE_TIME).into(),
             crl_number: UnixTime::now().as_secs().into(),
             issuing_distribution_point: None,
-            revoked_certs: revoked.iter().map(entry).collect(),
+            revoked_certs: revoked.iter().map(|(serial, since)| revocation_params(serial, *since)).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let text = list.signed_by(&self.issuer).and_then(|list| list.pem());
@@ -88,11 +94,11 @@ impl Authority {
     }
 }
 
-/// Create the authority of a new cluster: `ca.pem` and `ca-key.pem`.
+/// Create the CA of a new cluster: `ca.pem` and `ca-key.pem`.
 pub fn create_authority(directory: &Path) -> Result<()> {
-    let key = generate()?;
+    let key = generate_key()?;
     let certificate =
-        authority().self_signed(&key).map_err(|why| failed("create a certificate in", directory, &why))?;
+        authority_params().self_signed(&key).map_err(|why| failed("create a certificate in", directory, &why))?;
     write_new(
         directory,
         &[
@@ -102,83 +108,92 @@ pub fn create_authority(directory: &Path) -> Result<()> {
     )
 }
 
-/// Create the keys of a node or a client, signed by the authority in another directory.
+/// Create the certificate directory of a node or a client, signed by the CA in another directory.
 pub fn issue(authority_directory: &Path, directory: &Path, role: Role) -> Result<()> {
-    create(authority_directory, directory, leaf(role, role.name(), None)?)
+    create(authority_directory, directory, holder_params(role, role.name(), None)?)
 }
 
-/// Create the keys of a client that may use only this.
+/// Like [`issue`], for a client with a scoped certificate, which allows only what `limit` says.
 pub fn issue_limited(authority_directory: &Path, directory: &Path, limit: &Limit) -> Result<()> {
-    create(authority_directory, directory, leaf(Role::Client, SCOPED_NAME, Some(limit))?)
+    create(authority_directory, directory, holder_params(Role::Client, SCOPED_NAME, Some(limit))?)
 }
 
+/// Create a private key and a certificate with these parameters, and write the files of a certificate directory.
 fn create(authority_directory: &Path, directory: &Path, params: CertificateParams) -> Result<()> {
-    let (authority, key) = (Authority::open(authority_directory)?, generate()?);
-    let certificate = params.signed_by(&key, &authority.issuer);
-    let certificate = certificate.map_err(|why| failed("create a certificate in", directory, &why))?.pem();
-    // Try the keys before they are written: `ca-key.pem` may not belong to `ca.pem`.
+    let authority = Authority::open(authority_directory)?;
+    let key = generate_key()?;
+    let signed = params.signed_by(&key, &authority.issuer);
+    let certificate = signed.map_err(|why| failed("create a certificate in", directory, &why))?.pem();
     let texts = KeyTexts {
         authority: authority.trust.text.clone(),
         certificate: certificate.into_bytes(),
         key: key.serialize_pem().into_bytes(),
         revoked: authority.revoked,
     };
+
+    // Try the files before they are written: `ca-key.pem` may not belong to `ca.pem`.
     Keys::new(directory, &texts)
         .map_err(|why| failed("create a certificate with the CA in", authority_directory, &why))?;
-    let KeyTexts { authority, certificate, key, revoked } = texts;
+
     let public = |name, text| NewFile { name, text, secret: Secret::No };
     let mut files = vec![
-        NewFile { name: KEY, text: key, secret: Secret::Yes },
-        public(CERTIFICATE, certificate),
-        public(AUTHORITY, authority),
+        NewFile { name: KEY, text: texts.key, secret: Secret::Yes },
+        public(CERTIFICATE, texts.certificate),
+        public(AUTHORITY, texts.authority),
     ];
-    files.extend(revoked.map(|text| public(REVOKED, text)));
+    if let Some(revoked) = texts.revoked {
+        files.push(public(REVOKED, revoked));
+    }
     write_new(directory, &files)
 }
 
-/// Add keys to the list of revoked ones in an authority's directory. Name their directories, or files of certificates.
-/// Returns the path of the list and how many keys it contains. On an error, the list is not changed.
+/// Add certificates to `revoked.pem` in the directory of a CA. `keys` are certificate directories, or files of
+/// certificates. Returns the path of the list and how many certificates it contains. On an error, the list is not changed.
 pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, usize)> {
     let authority = Authority::open(authority_directory)?;
     let mut serials = Vec::new();
     for path in keys {
-        let path = if path.is_dir() { &path.join(CERTIFICATE) } else { path };
-        let holders = authority.holders(path).map_err(|why| failed("revoke", path, &why))?;
+        let file = if path.is_dir() { &path.join(CERTIFICATE) } else { path };
+        let holders = authority.holders(file).map_err(|why| failed("revoke", file, &why))?;
         serials.extend(holders.into_iter().map(|holder| holder.serial));
     }
     revoke_serials(authority_directory, &serials, &authority.ledger()?)
 }
 
-/// The same for keys with these numbers. The list also gets the revocations in `known` that another copy of this
-/// authority has signed.
+/// Like [`revoke`], for the certificates with these serial numbers. The list also gets the revocations in `known` that
+/// another copy of this CA has signed.
 pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Ledger) -> Result<(PathBuf, usize)> {
-    // Of two revocations that read the same list, the later one would undo the other.
+    // Without the lock, two revocations could read the same list, and the later one would undo the other.
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
+
     let mut revoked: Revoked = serials.iter().map(|serial| (serial.clone(), UnixTime::now())).collect();
     for list in known.lists.iter().chain(&authority.ledger()?.lists) {
         if authority.trust.authorities.contains(&list.signer) {
             revoked.extend(list.revoked.clone());
         }
     }
-    let (text, list) = (authority.sign(&revoked)?, authority_directory.join(REVOKED));
+
+    let text = authority.sign(&revoked)?;
+    let path = authority_directory.join(REVOKED);
     if text.len() as u64 > FILE_BYTES_MAX {
-        return bad(format!("cannot revoke more certificates: {} is full. Replace the CA", list.display()));
+        return bad(format!("cannot revoke more certificates: {} is full. Replace the CA", path.display()));
     }
+
     // Try the list before it is written: `ca-key.pem` may not belong to `ca.pem`.
     SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities).map_err(|_| {
         failed("revoke certificates with", authority_directory, &"ca-key.pem does not belong to ca.pem")
     })?;
-    replace(&list, &text)?;
-    Ok((list, revoked.len()))
+    replace(&path, &text)?;
+    Ok((path, revoked.len()))
 }
 
-/// A ledger that trusts the authority in this directory, and contains its list of revoked keys.
+/// A ledger that trusts the CA in this directory, and contains its list of revoked certificates.
 pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
     Authority::open(authority_directory)?.ledger()
 }
 
-/// The entry of the ledger that gives a name to the certificate in this file.
+/// The entry of the ledger that gives a name to the certificate in this file. For `is_tracked`, see [`Invitation`].
 pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
     let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
     Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))
@@ -191,34 +206,39 @@ pub struct Issued {
     pub is_revoked: bool,
 }
 
-/// Read a certificate that the authority in this directory has signed.
+/// Read a certificate that the CA in this directory has signed.
 pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> {
     let authority = Authority::open(authority_directory)?;
-    let subject = authority.holders(certificate).map_err(|why| failed("use", certificate, &why))?.remove(0);
-    Ok(Issued { is_revoked: authority.ledger()?.is_revoked(&subject.serial), role: subject.role, limit: subject.limit })
+    let mut holders = authority.holders(certificate).map_err(|why| failed("use", certificate, &why))?;
+    let holder = holders.remove(0);
+    let is_revoked = authority.ledger()?.is_revoked(&holder.serial);
+    Ok(Issued { role: holder.role, limit: holder.limit, is_revoked })
 }
 
+/// Generate a key pair on the curve P-256.
+///
 /// Decision: not the stronger P-384, which rcgen prefers. Its signatures are so slow in ring that handshakes time out
 /// on busy nodes. The key exchange, which protects recorded traffic, is left to rustls.
-fn generate() -> Result<KeyPair> {
+fn generate_key() -> Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         .map_err(|why| KeysError::new(format!("cannot generate a key: {why}")))
 }
 
-/// All authorities have the same name; their keys tell them apart.
-fn authority() -> CertificateParams {
-    let mut params = named("keelfs cluster authority", CERTIFICATE_TIME * 3);
+/// The parameters of a CA's certificate. All CAs have the same name; their keys tell them apart.
+fn authority_params() -> CertificateParams {
+    let mut params = base_params("keelfs cluster authority", CERTIFICATE_TIME * 3);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-fn leaf(role: Role, name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
-    let mut params = named(&format!("keelfs {role}"), CERTIFICATE_TIME);
-    let text = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));
-    params.subject_alt_names = vec![SanType::DnsName(text(name)?)];
+/// The parameters of the certificate of a node or a client. `dns_name` stands for the role, or marks a scoped certificate.
+fn holder_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
+    let mut params = base_params(&format!("keelfs {role}"), CERTIFICATE_TIME);
+    let ascii = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));
+    params.subject_alt_names = vec![SanType::DnsName(ascii(dns_name)?)];
     if let Some(limit) = limit {
-        params.subject_alt_names.push(SanType::URI(text(&limit.to_uri())?));
+        params.subject_alt_names.push(SanType::URI(ascii(&limit.to_uri())?));
     }
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = match role {
@@ -229,7 +249,8 @@ fn leaf(role: Role, name: &str, limit: Option<&Limit>) -> Result<CertificatePara
     Ok(params)
 }
 
-fn named(name: &str, time: Duration) -> CertificateParams {
+/// The parameters that all certificates have: a name, and for how much time from now they are valid.
+fn base_params(name: &str, time: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -237,4 +258,14 @@ fn named(name: &str, time: Duration) -> CertificateParams {
     params.not_before = (now - BACKDATED).into();
     params.not_after = (now + time).into();
     params
+}
+
+/// One entry of a revocation list.
+fn revocation_params(serial: &[u8], since: UnixTime) -> RevokedCertParams {
+    RevokedCertParams {
+        serial_number: SerialNumber::from_slice(serial),
+        revocation_time: (SystemTime::UNIX_EPOCH + Duration::from_secs(since.as_secs())).into(),
+        reason_code: None,
+        invalidity_date: None,
+    }
 }

@@ -1,7 +1,11 @@
 //! What a certificate says about its holder.
 //!
-//! Decision: the certificate of a limited client names neither of the roles that earlier releases know, so their nodes
-//! refuse it. The limit is a URI, such as `keelfs:read:/team-a`, which other programs can show.
+//! The role is a DNS name in the certificate: `node.keelfs` or `client.keelfs`. A scoped certificate has the name
+//! `limited.keelfs` instead, and its [`Limit`] as a URI, which other programs can show. For example,
+//! `keelfs:read:/team-a` lets a client read the directory `/team-a`, and nothing else.
+//!
+//! Decision: a scoped certificate names neither of the two roles. Nodes of earlier releases know only these, so they
+//! refuse it instead of ignoring its limit.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -27,6 +31,7 @@ impl Role {
         }
     }
 
+    /// The [name](Self::name) of the role, as the type that the TLS library takes.
     pub(crate) fn server_name(self) -> ServerName<'static> {
         ServerName::try_from(self.name()).expect("a DNS name")
     }
@@ -41,7 +46,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// What a client may use.
+/// What a scoped certificate allows its client to use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The client sees this directory as the whole tree. Begins with `/`.
@@ -50,41 +55,47 @@ pub struct Limit {
     pub read_only: bool,
 }
 
-/// The name of the holder of a certificate with a limit, in place of a role.
+/// The DNS name in a scoped certificate, in place of a role.
 pub(super) const SCOPED_NAME: &str = "limited.keelfs";
+/// How the URI of a limit begins, for a client that may only read, and for one that may also write.
 const READ: &str = "keelfs:read:";
 const WRITE: &str = "keelfs:write:";
 
 impl Limit {
-    /// All bytes of the path but letters, digits and a few signs are encoded as in a URL.
+    /// The limit as a URI. All bytes of the path but letters, digits and a few signs are percent-encoded.
     pub(super) fn to_uri(&self) -> String {
         const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
         let path = percent_encode(&self.path, ENCODED);
         format!("{}{path}", if self.read_only { READ } else { WRITE })
     }
 
-    /// `None`: this release does not know the form.
+    /// Parse the URI of a limit. `None`: this release does not know its form.
     fn from_uri(uri: &str) -> Option<Limit> {
-        let (read_only, encoded) = match (uri.strip_prefix(READ), uri.strip_prefix(WRITE)) {
-            (Some(path), _) => (true, path),
-            (_, path) => (false, path?),
-        };
-        // The crate would keep a `%` that no two digits follow.
-        let is_escape =
-            |rest: &str| rest.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        let path: Vec<u8> = encoded.split('%').skip(1).all(is_escape).then(|| percent_decode_str(encoded).collect())?;
+        let read_only = uri.starts_with(READ);
+        let encoded = uri.strip_prefix(if read_only { READ } else { WRITE })?;
+
+        // The decoder would keep a `%` that no two hex digits follow, so that is checked here.
+        if !encoded.split('%').skip(1).all(begins_with_two_hex_digits) {
+            return None;
+        }
+        let path: Vec<u8> = percent_decode_str(encoded).collect();
         path.starts_with(b"/").then_some(Limit { path, read_only })
     }
 }
 
-/// The number of a certificate, as DER encodes it. It is the hash of the key, so no two authorities use the same one.
+fn begins_with_two_hex_digits(text: &str) -> bool {
+    text.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// The serial number of a certificate, as DER encodes it. It is a hash of the certificate's key, so no two CAs use the
+/// same number.
 pub type Serial = Vec<u8>;
 
 /// The holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     pub role: Role,
-    /// Only for clients. `None`: the holder may use everything.
+    /// What a scoped certificate allows. `None`: the holder may use everything.
     pub limit: Option<Arc<Limit>>,
     pub serial: Serial,
 }
@@ -95,16 +106,18 @@ impl Subject {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let is_named = |name: &ServerName| certificate.verify_is_valid_for_subject_name(name).is_ok();
         let serial = certificate.serial().into();
+
         if is_named(&ServerName::try_from(SCOPED_NAME).ok()?) {
             let limit = Limit::from_uri(certificate.valid_uri_names().next()?)?;
             return Some(Subject { role: Role::Client, limit: Some(Arc::new(limit)), serial });
         }
+
         let role = [Role::Node, Role::Client].into_iter().find(|role| is_named(&role.server_name()))?;
         Some(Subject { role, limit: None, serial })
     }
 
-    /// A number for the holder's key.
-    pub(crate) fn key(&self) -> u64 {
+    /// A number that identifies the certificate: the last 8 bytes of its serial number, read as little-endian.
+    pub(crate) fn id(&self) -> u64 {
         self.serial.iter().rev().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }

@@ -1,4 +1,8 @@
-//! The files of a key directory: how they are read and written.
+//! Reads and writes the files of a certificate directory, which the [parent module](super) lists.
+//!
+//! People copy these files between machines. So reading tolerates what editors add, such as carriage returns, and each
+//! error names the file. A private key is refused if other users have access to it, and an existing certificate or
+//! private key is never overwritten.
 
 use crate::tls_error::{DateError, describe};
 use keelfs_base::durable;
@@ -16,10 +20,12 @@ pub(super) const CERTIFICATE: &str = "cert.pem";
 pub(super) const KEY: &str = "key.pem";
 pub(super) const REVOKED: &str = "revoked.pem";
 
-/// At most this much of a key file is read, in bytes.
+/// At most this many bytes of each file are read.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Why keys cannot be used or made: which file, why, and what to do.
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// Why a certificate cannot be used or made: which file, why, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct KeysError {
@@ -36,10 +42,12 @@ impl KeysError {
         KeysError { message: describe(error), date_error: DateError::of(error) }
     }
 
+    /// The same error with `what` before its message.
     pub(super) fn prefixed(self, what: String) -> KeysError {
         KeysError { message: format!("{what}: {}", self.message), ..self }
     }
 
+    /// Why the certificate was refused, if it was refused only for its dates.
     pub fn date_error(&self) -> Option<DateError> {
         self.date_error
     }
@@ -47,15 +55,17 @@ impl KeysError {
 
 pub(super) type Result<T> = std::result::Result<T, KeysError>;
 
+/// Fail with this message.
 pub(super) fn bad<T>(what: String) -> Result<T> {
     Err(KeysError::new(what))
 }
 
+/// The error "cannot `what` `path`: `why`".
 pub(super) fn failed(what: &str, path: &Path, why: &dyn fmt::Display) -> KeysError {
     KeysError::new(format!("cannot {what} {}: {why}", path.display()))
 }
 
-/// The contents of the files of a key directory.
+/// The contents of the files of a certificate directory.
 pub(super) struct KeyTexts {
     pub(super) authority: Vec<u8>,
     pub(super) certificate: Vec<u8>,
@@ -77,18 +87,21 @@ impl KeyTexts {
 /// The contents of `revoked.pem`. `None`: there is none, so nothing was revoked.
 pub(super) fn read_revoked(directory: &Path) -> Result<Option<Vec<u8>>> {
     let path = directory.join(REVOKED);
+    // A dangling symbolic link is an error, and does not count as a missing file.
     match path.symlink_metadata() {
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
         _ => read(&path, Secret::No).map(Some),
     }
 }
 
+/// Whether a file holds a private key, and so must be closed to other users.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Secret {
     Yes,
     No,
 }
 
+/// The [normalized] text of a file.
 pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     let file = File::open(path).map_err(|why| failed("read", path, &why))?;
     if secret == Secret::Yes {
@@ -99,9 +112,11 @@ pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     Ok(normalized(&text).into_bytes())
 }
 
-/// Both forms of OpenSSL have this word.
+/// An error if the private key in `text` is encrypted. Both PEM forms of an encrypted key that OpenSSL writes contain the
+/// word `ENCRYPTED`.
 pub(super) fn check_unencrypted(file: &str, text: &[u8]) -> Result<()> {
-    if text.split(|byte| matches!(byte, b' ' | b',' | b'\n')).any(|word| word == b"ENCRYPTED") {
+    let mut words = text.split(|byte| matches!(byte, b' ' | b',' | b'\n'));
+    if words.any(|word| word == b"ENCRYPTED") {
         bad(format!(
             "{file} is encrypted, and keelfs asks for no password: decrypt it with `openssl pkey -in {file} -out plain.pem`, and put \
              that in its place, with mode 0600"
@@ -124,21 +139,25 @@ pub(super) fn certificates(file: &str, text: &[u8]) -> Result<Vec<CertificateDer
 /// The text of a file in UTF-8, without the byte order marks, carriage returns, blank lines and indentation that
 /// editors and copying add.
 fn normalized(file: &[u8]) -> String {
-    let utf16 = |number: fn([u8; 2]) -> u16| {
-        let numbers = file.chunks_exact(2).map(|pair| number([pair[0], pair[1]]));
-        char::decode_utf16(numbers).map(|found| found.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
-    };
+    // A byte order mark reveals UTF-16.
     let text = match file {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        [0xff, 0xfe, ..] => decode_utf16(file, u16::from_le_bytes),
+        [0xfe, 0xff, ..] => decode_utf16(file, u16::from_be_bytes),
         _ => String::from_utf8_lossy(file).into_owned(),
     };
-    let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+
+    let is_blank = |c: char| c.is_whitespace() || c == BYTE_ORDER_MARK;
     let lines = text.split(['\r', '\n']).map(|line| line.trim_matches(is_blank)).filter(|line| !line.is_empty());
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// A key proves nothing if other users could have read it.
+/// Decode UTF-16, with `from_bytes` for the byte order. Invalid characters are replaced.
+fn decode_utf16(file: &[u8], from_bytes: fn([u8; 2]) -> u16) -> String {
+    let units = file.chunks_exact(2).map(|pair| from_bytes([pair[0], pair[1]]));
+    char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+}
+
+/// An error if other users have access to this file. A private key proves nothing if they could have read it.
 fn check_private(file: &File, path: &Path) -> Result<()> {
     let mode = file.metadata().map_err(|why| failed("read", path, &why))?.permissions().mode() & 0o7777;
     if mode & 0o077 == 0 {
@@ -151,6 +170,7 @@ fn check_private(file: &File, path: &Path) -> Result<()> {
     ))
 }
 
+/// A file for [`write_new`].
 pub(super) struct NewFile {
     pub(super) name: &'static str,
     pub(super) text: Vec<u8>,
@@ -166,17 +186,26 @@ pub(super) fn write_new(directory: &Path, files: &[NewFile]) -> Result<()> {
             existing.display()
         ));
     }
+
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.map_err(|why| failed("create", directory, &why))?;
-    for (path, NewFile { text, secret, .. }) in paths.iter().zip(files) {
-        let mode = if *secret == Secret::Yes { 0o600 } else { 0o644 };
-        let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-        let written = file.and_then(|mut file| file.write_all(text).and_then(|()| file.sync_all()));
-        written.and_then(|()| durable::sync_name(path)).map_err(|why| failed("write", path, &why))?;
+    for (path, file) in paths.iter().zip(files) {
+        write_durably(path, file).map_err(|why| failed("write", path, &why))?;
     }
-    // Its parent may be closed to this user, if the directory existed.
+
+    // An error is ignored: if the directory existed already, this user may have no access to its parent.
     let _ = durable::sync_name(directory);
     Ok(())
+}
+
+/// Create one file, and sync its content and its name.
+fn write_durably(path: &Path, new: &NewFile) -> std::io::Result<()> {
+    let mode = if new.secret == Secret::Yes { 0o600 } else { 0o644 };
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(&new.text)?;
+    file.sync_all()?;
+    drop(file);
+    durable::sync_name(path)
 }
 
 /// Write a public file, in place of an older one if there is one. On an error, the older one is unchanged.

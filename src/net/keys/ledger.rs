@@ -1,10 +1,14 @@
-//! The ledger: what a cluster knows about its keys. It says which keys were invited, used and revoked.
+//! The ledger: what a cluster knows about its certificates. It says which were invited, used and revoked.
+//!
+//! For example, `keelfs invite` creates a certificate for a laptop, and adds an [`Invitation`] that gives the certificate
+//! a name. When the laptop works with a node, that node adds an [`Entry::Use`]. If the laptop is stolen, the operator
+//! revokes the certificate by its name, which adds a signed list with its serial number.
 //!
 //! The ledger is a set that only grows, so its copies merge in any order. Decision: it is not in the Raft log. A node
-//! needs it before its first connection, and a stolen key must be refused also while there is no majority.
+//! needs it before its first connection, and a stolen certificate must be refused also while there is no majority.
 //!
-//! A revocation counts only with the signature of a trusted authority. So the thief of a node cannot lock the other
-//! machines out. Entries leave the ledger only together with the authority that has signed them.
+//! A revocation counts only with the signature of a trusted CA. So the thief of a node cannot lock the other machines
+//! out. Entries leave the ledger only together with the CA that has signed them.
 
 use super::certificate::{Serial, Subject};
 use super::revoked::SignedList;
@@ -16,30 +20,32 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The invitations may take so many bytes together, which is enough for about 4,000. The uses may take as many.
-const PART_BYTES_MAX: usize = 2 << 20;
-/// The longest name of keys, and the longest address of a node.
+/// The most bytes of all invitations together, which is enough for about 4,000. The uses have the same limit.
+const KIND_BYTES_MAX: usize = 2 << 20;
+/// The longest name of an invitation, and the longest address of a node.
 const NAME_BYTES_MAX: usize = 300;
 
-/// Stored and sent, so the order of the variants and their fields is fixed.
+/// One fact in the ledger. Entries are stored and sent, so the order of the variants and their fields is fixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
     /// A certificate revocation list, in DER.
     Revocations(Vec<u8>),
     Invitation(Invitation),
-    /// `node` is the address of a node that has run with the key. It is empty for any other use.
+    /// The certificate was used. If a node has run with it, `node` is the address of that node; otherwise it is empty.
     Use {
         serial: Serial,
         node: String,
     },
 }
 
+/// A certificate that was created for a machine, with the name that the operator gave it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     pub name: String,
     /// In DER.
     pub certificate: Vec<u8>,
-    /// The nodes have recorded uses ever since the key was created. Nodes of earlier releases record none.
+    /// Whether the nodes have recorded uses ever since the certificate was created. Only then does a missing use prove
+    /// that the certificate is unused. Nodes of earlier releases record no uses.
     pub is_tracked: bool,
 }
 
@@ -54,7 +60,7 @@ pub struct Invited {
 /// A part of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
-    /// All that a client needs. It tells nothing about other clients.
+    /// The revocations are all that a client needs. They tell nothing about other clients.
     Revocations,
     All,
 }
@@ -70,14 +76,19 @@ pub enum BadEntry {
     Full,
 }
 
+/// One machine's copy of the ledger, in memory.
 #[derive(Clone)]
 pub struct Ledger {
+    /// The CAs whose signatures count.
     pub(super) trust: Arc<Trust>,
-    /// No list is contained in another one of the same authority.
+    /// The revocation lists. No list is contained in another one of the same CA.
     pub(super) lists: Vec<SignedList>,
     invited: BTreeMap<Serial, Invited>,
+    /// The size of `invited`, for its limit.
     invited_bytes: usize,
+    /// The fields of each [`Entry::Use`]: the certificate, and the address of a node or an empty text.
     uses: BTreeSet<(Serial, String)>,
+    /// The size of `uses`, for its limit.
     uses_bytes: usize,
 }
 
@@ -97,7 +108,7 @@ impl Ledger {
         ledger
     }
 
-    /// Returns whether the entry is new.
+    /// Add an entry. Returns whether it is new.
     pub fn add(&mut self, entry: Entry) -> Result<bool, BadEntry> {
         match entry {
             Entry::Revocations(der) if self.lists.iter().any(|list| list.der == der) => Ok(false),
@@ -110,6 +121,7 @@ impl Ledger {
         }
     }
 
+    /// Add a list, and drop the lists that it contains. False if a known list contains it already.
     fn add_list(&mut self, new: SignedList) -> bool {
         if self.lists.iter().any(|list| list.contains(&new)) {
             return false;
@@ -119,7 +131,7 @@ impl Ledger {
         true
     }
 
-    /// The first name of a key stays. Otherwise its holder could escape a revocation by name.
+    /// The first name of a certificate stays. Otherwise its holder could rename it, and escape a revocation by name.
     fn add_invitation(&mut self, invitation: Invitation) -> Result<bool, BadEntry> {
         let certificate = CertificateDer::from(&invitation.certificate[..]);
         let holder = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
@@ -130,7 +142,8 @@ impl Ledger {
             return Err(BadEntry::Untrusted);
         }
         let expires = self.trust.expiry(&certificate).or(Err(BadEntry::Untrusted))?;
-        self.invited_bytes = grown(self.invited_bytes, &invitation.name, &certificate)?;
+
+        self.invited_bytes = size_with_entry(self.invited_bytes, &invitation.name, &certificate)?;
         self.invited.insert(holder.serial.clone(), Invited { invitation, holder, expires });
         Ok(true)
     }
@@ -139,10 +152,11 @@ impl Ledger {
         if self.uses_of(&serial).any(|known| known == node) {
             return Ok(false);
         }
-        self.uses_bytes = grown(self.uses_bytes, &node, &serial)?;
+        self.uses_bytes = size_with_entry(self.uses_bytes, &node, &serial)?;
         Ok(self.uses.insert((serial, node)))
     }
 
+    /// The entries of this part of the ledger.
     pub fn entries(&self, scope: Scope) -> Vec<Entry> {
         let mut entries: Vec<_> = self.lists.iter().map(|list| Entry::Revocations(list.der.clone())).collect();
         if scope == Scope::All {
@@ -152,12 +166,13 @@ impl Ledger {
         entries
     }
 
-    /// About the size of all entries.
+    /// The approximate size of all entries.
     pub(crate) fn bytes(&self) -> usize {
         self.lists.iter().map(|list| list.der.len()).sum::<usize>() + self.invited_bytes + self.uses_bytes
     }
 
-    /// Two ledgers have the same digest if neither can learn anything from the other.
+    /// A hash of this part of the ledger. Two ledgers have the same digest if neither can learn anything from the other.
+    /// So it covers the single revocations, and not the lists in which they have arrived.
     pub(crate) fn digest(&self, scope: Scope) -> u64 {
         let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
         let mut facts = BTreeSet::new();
@@ -183,34 +198,36 @@ impl Ledger {
         self.uses_of(serial).next().is_some()
     }
 
+    /// The `node` of each recorded use of this certificate.
     fn uses_of(&self, serial: &Serial) -> impl Iterator<Item = &str> {
         let uses = self.uses.range((serial.clone(), String::new())..);
         uses.take_while(move |(used, _)| used == serial).map(|(_, node)| node.as_str())
     }
 
-    /// The keys with which nodes have run, each with the address of the node.
+    /// The certificates with which nodes have run, each with the address of the node.
     pub fn keys_of_nodes(&self) -> impl Iterator<Item = &(Serial, String)> {
         self.uses.iter().filter(|(_, node)| !node.is_empty())
     }
 
-    /// When the next invited key expires that was used, and is not revoked.
+    /// The earliest expiry after `now` among the invited certificates that were used and are not revoked.
     pub fn next_expiry(&self, now: SystemTime) -> Option<SystemTime> {
         let in_use = self.invited.iter().filter(|(serial, _)| self.is_used(serial) && !self.is_revoked(serial));
         in_use.map(|(_, invited)| invited.expires).filter(|expires| *expires > now).min()
     }
 
-    /// Whether the two ledgers have an authority in common, and so belong to one cluster.
+    /// Whether the two ledgers have a CA in common, and so belong to one cluster.
     pub fn shares_authority(&self, other: &Ledger) -> bool {
         self.trust.authorities.iter().any(|authority| other.trust.authorities.contains(authority))
     }
 }
 
-/// The size of a part of the ledger with one more entry.
-fn grown(bytes: usize, name: &str, data: &[u8]) -> Result<usize, BadEntry> {
-    let bytes = bytes + name.len() + data.len();
+/// The size of the invitations or the uses after one more entry, which consists of `name` and `data`. An error if the
+/// entry exceeds a limit.
+fn size_with_entry(bytes_before: usize, name: &str, data: &[u8]) -> Result<usize, BadEntry> {
+    let bytes = bytes_before + name.len() + data.len();
     if name.len() > NAME_BYTES_MAX {
         Err(BadEntry::LongName)
-    } else if bytes > PART_BYTES_MAX {
+    } else if bytes > KIND_BYTES_MAX {
         Err(BadEntry::Full)
     } else {
         Ok(bytes)

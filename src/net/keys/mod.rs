@@ -1,20 +1,25 @@
-//! Keys: how a process proves that it belongs to a cluster, and as what.
+//! Certificates: how a process proves that it belongs to a cluster, and in which role.
 //!
-//! Each cluster has its own certificate authority, and every certificate that it has signed belongs to this cluster,
-//! until the authority revokes it. A certificate names a role, and for some clients a limit. It names no address,
-//! because nodes move, and no node id, because the cluster assigns it later.
+//! Each cluster has its own certificate authority (CA), and every certificate that the CA has signed belongs to this
+//! cluster, until the CA revokes it. A certificate names a [`Role`], and a scoped certificate also a [`Limit`]. It names
+//! no address, because nodes move, and no node id, because the cluster assigns that later.
+//!
+//! A process loads its [`Keys`] from a certificate directory with these files:
 //!
 //! ```text
-//! ca.pem       certificate of the trusted authority; several while the authority is being replaced
-//! cert.pem     certificate of this process: its role, signed by the authority
+//! ca.pem       certificate of the trusted CA; several while the CA is being replaced
+//! cert.pem     certificate of this process: its role, signed by the CA
 //! key.pem      private key of cert.pem; only its owner may be able to read it
-//! revoked.pem  the keys that the authority has revoked; missing: none
-//! ledger       more revoked keys, which this machine has learned from the nodes; missing: none
-//! ca-key.pem   private key of the authority, in a directory of its own; signs new certificates, and no node needs it
+//! revoked.pem  the certificates that the CA has revoked; missing: none
+//! ledger       more revocations, which this machine has learned from the nodes; missing: none
+//! ca-key.pem   private key of the CA, in a directory of its own; signs new certificates, and no node needs it
 //! ```
 //!
-//! Revocations accumulate in the [`Ledger`], from `revoked.pem` and from other machines. Deliberately absent: a service
-//! that each connection asks, because each connection would depend on it.
+//! Revocations accumulate in the [`Ledger`], from `revoked.pem` and from other machines. They also end connections that
+//! exist already. For example, a node learns that the certificate of a connected mount is revoked. [`Keys::learn`] wakes
+//! all connections, each checks the certificate of its other end again, and the mount's connection closes.
+//!
+//! Deliberately absent: a revocation service that each connection asks, because each connection would depend on it.
 
 mod authority;
 mod certificate;
@@ -57,33 +62,38 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// How often a connection compares the expiry of its certificate with the clock, which may jump.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
-/// Keys are reported so long before they expire. This leaves time to plan their replacement.
+/// Warnings about a certificate begin this long before it expires. This leaves time to plan its replacement.
 pub const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
 
-/// The certificate, private key and trusted authority of a process. Clones share them, also after a reload.
+/// The certificate, the private key and the trusted CAs of a process. Clones share them, also after a reload.
 #[derive(Clone)]
 pub struct Keys {
-    /// They were read from here.
+    /// The certificate directory from which they were read.
     directory: Arc<Path>,
-    /// Connections are notified when the keys are read again, and of new revocations.
+    /// Connections subscribe to this channel. They are notified of each reload, and of new revocations.
     loaded: watch::Sender<LoadedKeys>,
-    store: Arc<Mutex<LedgerFile>>,
+    /// Where the ledger is saved.
+    ledger_file: Arc<Mutex<LedgerFile>>,
     /// Held while the ledger is written.
     saving: Arc<Mutex<()>>,
 }
 
+/// The part of [`Keys`] that a reload replaces.
 #[derive(Clone)]
 struct LoadedKeys {
+    /// What the certificate of this process says about it.
     holder: Subject,
+    /// The last second in which that certificate is valid.
     expires: SystemTime,
     ledger: Arc<Ledger>,
+    /// The last reload has refused the files, so these are still the previous keys.
     reload_failed: bool,
     client_config: Arc<ClientConfig>,
     server_config: Arc<ServerConfig>,
 }
 
-/// Which keys a process accepts, to compare it with others. The hashes have 48 bits, so that a metric holds them
-/// exactly.
+/// Which certificates a process accepts, to compare it with other processes: the number and a hash of its CAs, and of its
+/// revocations. The hashes have 48 bits, so that a metric holds them exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     pub authorities: u64,
@@ -94,12 +104,13 @@ pub struct Summary {
     pub reload_failed: bool,
 }
 
-/// The other end of a connection, as its certificate proves it.
+/// The verified certificate of the other end of a connection, which may be a node or a client.
 #[derive(Clone)]
 pub(super) struct PeerCertificate {
     holder: Subject,
+    /// The certificate, followed by those of its issuers if the other end has sent any.
     chain: Arc<[CertificateDer<'static>]>,
-    /// Those of this process.
+    /// The keys of this process, which decide whether the certificate is still accepted.
     keys: Keys,
 }
 
@@ -110,62 +121,76 @@ impl fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// Read the keys in a directory. Fails if other processes would not accept the certificate, or if other users could
-    /// have read the key.
+    /// Read a certificate directory. Fails if other processes would not accept the certificate, or if other users could
+    /// have read the private key.
     pub fn load(directory: &Path) -> Result<Keys> {
         let keys = Keys::read(directory)?;
         keys.check_not_revoked()?;
         Ok(keys)
     }
 
+    /// Like [`load`](Self::load), but accepts a revoked certificate.
     fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
         let keys = Keys::new(&absolute, &texts)
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
+
         keys.learn_all(store::read(directory)?);
-        keys.store.lock().saved = keys.ledger().digest(Scope::Revocations);
+        // Everything in the ledger comes from the directory, so nothing needs to be saved yet.
+        keys.ledger_file.lock().saved_digest = keys.ledger().digest(Scope::Revocations);
         Ok(keys)
     }
 
-    /// Read the same directory again. All clones then use the new keys for new connections, and connections that they
-    /// would not accept end. On an error, the previous keys stay in use. Revoked keys stay revoked, whatever the files say.
+    /// Read the same directory again. All clones then use the new files for new connections, and existing connections end
+    /// if the new files do not accept them. On an error, the previous files stay in use. Revoked certificates stay
+    /// revoked, whatever the files say.
     pub fn reload(&self) -> Result<()> {
-        self.try_reload().inspect_err(|_| self.loaded.send_modify(|loaded| loaded.reload_failed = true))
+        let result = self.try_reload();
+        if result.is_err() {
+            self.loaded.send_modify(|loaded| loaded.reload_failed = true);
+        }
+        result
     }
 
     fn try_reload(&self) -> Result<()> {
-        let new = Keys::read(&self.directory)?;
-        if new.role() != self.role() {
-            let (old, new) = (self.role(), new.role());
+        let reread = Keys::read(&self.directory)?;
+        let old = self.role();
+        let new = reread.role();
+        if new != old {
             return bad(format!(
                 "cannot use the certificate in {}: it is that of a {new}, not of a {old}",
                 self.directory.display()
             ));
         }
+
+        // The ledger is carried over under the channel's lock, so that no entry that arrives meanwhile is lost.
         self.loaded.send_modify(|loaded| {
-            new.learn_all(loaded.ledger.entries(Scope::All));
-            *loaded = new.loaded.borrow().clone();
+            reread.learn_all(loaded.ledger.entries(Scope::All));
+            *loaded = reread.loaded.borrow().clone();
         });
-        // The list takes effect even so: the other keys in it may be stolen.
+
+        // If the new list revokes our own certificate, it takes effect anyway: the other certificates in it may be stolen.
         if let Err(why) = self.check_not_revoked() {
             tracing::error!("{why}");
         }
         Ok(())
     }
 
-    /// From the contents of the files in a directory.
+    /// Parse and check the contents of the files of a certificate directory.
     fn new(directory: &Path, texts: &KeyTexts) -> Result<Keys> {
         let trust = Trust::parse(&texts.authority)?;
         let chain = certificates(CERTIFICATE, &texts.certificate)?;
         check_unencrypted(KEY, &texts.key)?;
         let key = PrivateKeyDer::from_pem_slice(&texts.key)
             .map_err(|why| KeysError::new(format!("{KEY} holds no key: {why}")))?;
+
         trust.check_file(CERTIFICATE, &chain)?;
         let Some(holder) = Subject::of(&chain[0]) else {
             return bad(format!("{CERTIFICATE} is neither a node's nor a client's: see `keelfs keys --help`"));
         };
         let lists = SignedList::parse_all(texts.revoked.as_deref(), &trust.authorities)?;
+
         let mismatch = |why: rustls::Error| KeysError::new(format!("{CERTIFICATE} and {KEY} do not match: {why}"));
         let provider = Arc::new(trust::cryptography());
         let client = client_config(provider.clone(), trust.roots.clone(), chain.clone(), key.clone_key());
@@ -178,24 +203,31 @@ impl Keys {
             client_config: Arc::new(client.map_err(mismatch)?),
             server_config: Arc::new(server.map_err(mismatch)?),
         };
-        let store =
-            Arc::new(Mutex::new(LedgerFile { directory: directory.into(), scope: Scope::Revocations, saved: 0 }));
-        Ok(Keys { directory: directory.into(), loaded: watch::Sender::new(loaded), store, saving: Arc::default() })
+
+        let ledger_file = LedgerFile { directory: directory.into(), scope: Scope::Revocations, saved_digest: 0 };
+        Ok(Keys {
+            directory: directory.into(),
+            loaded: watch::Sender::new(loaded),
+            ledger_file: Arc::new(Mutex::new(ledger_file)),
+            saving: Arc::default(),
+        })
     }
 
     pub fn role(&self) -> Role {
         self.loaded.borrow().holder.role
     }
 
-    /// What the holder may use. `None`: everything.
+    /// What this process may use, if its certificate is scoped. `None`: everything.
     pub fn limit(&self) -> Option<Arc<Limit>> {
         self.loaded.borrow().holder.limit.clone()
     }
 
+    /// The serial number of this process's certificate.
     pub fn serial(&self) -> Serial {
         self.loaded.borrow().holder.serial.clone()
     }
 
+    /// The last second in which this process's certificate is valid.
     pub fn expires(&self) -> SystemTime {
         self.loaded.borrow().expires
     }
@@ -207,9 +239,10 @@ impl Keys {
 
     pub fn summary(&self) -> Summary {
         let ledger = self.ledger();
-        let (authorities, authorities_hash) = digest(ledger.trust.authorities.iter().map(|authority| &authority[..]));
+        let certificates = ledger.trust.authorities.iter().map(|authority| &authority[..]);
+        let (authorities, authorities_hash) = count_and_hash(certificates);
         let serials = ledger.lists.iter().flat_map(|list| list.revoked.keys());
-        let (revoked, revoked_hash) = digest(serials.map(Vec::as_slice));
+        let (revoked, revoked_hash) = count_and_hash(serials.map(Vec::as_slice));
         let reload_failed = self.loaded.borrow().reload_failed;
         Summary { authorities, authorities_hash, revoked, revoked_hash, reload_failed }
     }
@@ -221,22 +254,24 @@ impl Keys {
         Ok(())
     }
 
+    /// The ledger as it is now. The returned value does not see later entries.
     pub fn ledger(&self) -> Arc<Ledger> {
         self.loaded.borrow().ledger.clone()
     }
 
-    /// Add an entry to the ledger in memory. The connections of keys that it revokes end.
+    /// Add an entry to the ledger in memory. If it revokes certificates, their connections end.
     pub fn learn(&self, entry: Entry) -> std::result::Result<(), BadEntry> {
         let is_revocation = matches!(entry, Entry::Revocations(_));
         let mut is_new = Ok(false);
         self.loaded.send_if_modified(|loaded| {
             is_new = Arc::make_mut(&mut loaded.ledger).add(entry);
+            // Every entry is stored, but only a new revocation wakes the connections.
             is_revocation && is_new == Ok(true)
         });
         is_new.map(drop)
     }
 
-    /// Merge another ledger. Its holder may trust other authorities, whose entries are left out.
+    /// Merge the entries of another ledger. Bad entries are left out: for example, the other machine may trust other CAs.
     pub(super) fn learn_all(&self, entries: Vec<Entry>) {
         for entry in entries {
             let _ = self.learn(entry);
@@ -246,26 +281,29 @@ impl Keys {
     /// Read the ledger in a node's data directory, and save it there from now on. The caller has locked the directory.
     pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
         self.learn_all(store::read(data)?);
-        *self.store.lock() = LedgerFile { directory: data.into(), scope: Scope::All, saved: 0 };
+        *self.ledger_file.lock() = LedgerFile { directory: data.into(), scope: Scope::All, saved_digest: 0 };
         self.check_not_revoked()
     }
 
     /// Make the ledger durable, if it has grown.
     pub async fn save_ledger(&self) -> Result<()> {
-        let store = self.store.lock().clone();
-        if self.ledger().digest(store.scope) == store.saved {
+        let file = self.ledger_file.lock().clone();
+        if self.ledger().digest(file.scope) == file.saved_digest {
             return Ok(());
         }
         let keys = self.clone();
-        let save = move || {
-            // The ledger is read under the lock, so an older one never replaces a newer one.
-            let _saving = keys.saving.lock();
-            let ledger = keys.ledger();
-            store.write(&ledger)?;
-            keys.store.lock().saved = ledger.digest(store.scope);
-            Ok(())
-        };
-        tokio::task::spawn_blocking(save).await.unwrap_or_else(|why| bad(format!("cannot save the ledger: {why}")))
+        let saved = tokio::task::spawn_blocking(move || keys.write_ledger(&file)).await;
+        saved.unwrap_or_else(|why| bad(format!("cannot save the ledger: {why}")))
+    }
+
+    /// Write the ledger to its file. Blocks until the file is durable.
+    fn write_ledger(&self, file: &LedgerFile) -> Result<()> {
+        // The ledger is read under the lock, so an older one never replaces a newer one.
+        let _saving = self.saving.lock();
+        let ledger = self.ledger();
+        file.write(&ledger)?;
+        self.ledger_file.lock().saved_digest = ledger.digest(file.scope);
+        Ok(())
     }
 
     pub(super) fn client_config(&self) -> Arc<ClientConfig> {
@@ -276,10 +314,12 @@ impl Keys {
         self.loaded.borrow().server_config.clone()
     }
 
-    /// The other end of a connection, from its verified certificate chain. `None`: the certificate names no role.
-    pub(super) fn peer(&self, chain: Option<&[CertificateDer]>) -> Option<PeerCertificate> {
+    /// The certificate of the other end of a connection, from the chain that TLS has verified. `None`: there is no
+    /// certificate, or it names no role.
+    pub(super) fn peer_certificate(&self, chain: Option<&[CertificateDer]>) -> Option<PeerCertificate> {
         let chain: Arc<[_]> = chain?.iter().map(|certificate| certificate.clone().into_owned()).collect();
-        Some(PeerCertificate { holder: Subject::of(chain.first()?)?, chain, keys: self.clone() })
+        let holder = Subject::of(chain.first()?)?;
+        Some(PeerCertificate { holder, chain, keys: self.clone() })
     }
 }
 
@@ -288,9 +328,9 @@ impl PeerCertificate {
         self.holder.role
     }
 
-    /// See [`Caller::key`](super::Caller::key).
-    pub(super) fn key(&self) -> u64 {
-        self.holder.key()
+    /// A number that identifies the certificate, for [`Caller::key`](super::Caller::key).
+    pub(super) fn id(&self) -> u64 {
+        self.holder.id()
     }
 
     pub(super) fn limit(&self) -> Option<Arc<Limit>> {
@@ -301,14 +341,15 @@ impl PeerCertificate {
         self.keys.ledger().is_revoked(&self.holder.serial)
     }
 
+    /// Record in the ledger, in memory, that this certificate was used.
     pub(super) fn record_use(&self) {
         // A full ledger must not keep anybody out.
         let _ = self.keys.learn(Entry::Use { serial: self.holder.serial.clone(), node: String::new() });
     }
 
-    /// Resolves, with the reason, when a handshake would no longer accept the other end: after a reload, or when its
-    /// key is revoked or expires.
-    pub(super) async fn refused(&self) -> String {
+    /// Wait until a handshake would no longer accept this certificate, and return the reason. That can happen after a
+    /// reload, or when the certificate is revoked or expires.
+    pub(super) async fn wait_until_invalid(&self) -> String {
         let mut changes = self.keys.loaded.subscribe();
         loop {
             let trust = changes.borrow_and_update().ledger.trust.clone();
@@ -318,28 +359,33 @@ impl PeerCertificate {
             if let Err(why) = trust.verify(&self.chain, SystemTime::now()) {
                 return why.to_string();
             }
+
+            // The certificate is valid now. Check again when the keys of this process change, or when it has expired.
             let invalid_from = match trust.expiry(&self.chain[0]) {
-                Ok(last) => last + Duration::from_secs(1),
+                Ok(last_valid) => last_valid + Duration::from_secs(1),
                 Err(why) => return why.to_string(),
             };
-            let expired = async {
-                while let Ok(left) = invalid_from.duration_since(SystemTime::now()) {
-                    tokio::time::sleep(CLOCK_CHECK.min(left)).await;
-                }
-            };
-            // `changed` fails only if there are no keys any more; `self` has some.
+            // `changed` fails only if the sender is dropped, and `self.keys` holds the sender.
             tokio::select! {
                 _ = changes.changed() => {}
-                () = expired => {}
+                () = sleep_until_wall_clock(invalid_from) => {}
             }
         }
     }
 }
 
-/// The number of different items, and a hash of them that does not depend on their order.
-fn digest<'a>(items: impl Iterator<Item = &'a [u8]>) -> (u64, u64) {
+/// Sleep until the system's clock shows this time, even if that clock jumps.
+async fn sleep_until_wall_clock(time: SystemTime) {
+    while let Ok(left) = time.duration_since(SystemTime::now()) {
+        tokio::time::sleep(CLOCK_CHECK.min(left)).await;
+    }
+}
+
+/// The number of different items, and a hash of 48 bits that does not depend on their order.
+fn count_and_hash<'a>(items: impl Iterator<Item = &'a [u8]>) -> (u64, u64) {
     let hashes: BTreeSet<u64> = items.map(xxh3_64).collect();
-    (hashes.len() as u64, hashes.iter().fold(0, |all, hash| all ^ hash) >> 16)
+    let combined = hashes.iter().fold(0, |all, hash| all ^ hash);
+    (hashes.len() as u64, combined >> 16)
 }
 
 /// Reload the keys of this process on each SIGHUP; the signal no longer ends the process. Must be called within a tokio
@@ -359,14 +405,14 @@ pub async fn reload(keys: Option<Keys>) {
     reload_or_explain(keys).await;
 }
 
-/// The same. Returns the error that was logged.
+/// Like [`reload`], but also returns the error that was logged. `None`: there was no error.
 pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
     let Some(keys) = keys else {
         tracing::info!("received SIGHUP: this process has no certificate to reload");
         return None;
     };
     let directory = keys.directory.clone();
-    // Not on this thread: the directory may be in the tree that this process serves.
+    // The files are read on another thread, because the directory may be in the tree that this process serves.
     let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => {
             tracing::info!("reloaded the certificate in {}: new connections use it", directory.display());
@@ -379,7 +425,7 @@ pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
     Some(why)
 }
 
-/// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same authority.
+/// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same CA.
 /// Sessions are not resumed, so each connection proves both ends again.
 fn client_config(
     provider: Arc<CryptoProvider>,
@@ -395,7 +441,7 @@ fn client_config(
     Ok(config)
 }
 
-/// For incoming connections: TLS 1.3; the caller must present a certificate of the same authority.
+/// For incoming connections: TLS 1.3; the caller must present a certificate of the same CA.
 fn server_config(
     provider: Arc<CryptoProvider>,
     verifier: Arc<dyn ClientCertVerifier>,
@@ -408,7 +454,7 @@ fn server_config(
     Ok(config)
 }
 
-/// Whether other processes will still accept the certificate in this directory after this time. `Err`: why not.
+/// Check that other processes will still accept the certificate in this directory when `time` has passed. `Err`: why not.
 pub fn valid_for(directory: &Path, time: Duration) -> Result<()> {
     let texts = KeyTexts::read(directory)?;
     let chain = certificates(CERTIFICATE, &texts.certificate)?;

@@ -1,38 +1,44 @@
-//! `revoked.pem`: the keys that an authority has revoked.
+//! `revoked.pem`: the certificates that a CA has revoked.
 //!
-//! The file holds a certificate revocation list (RFC 5280), or several lists of different authorities, like `ca.pem`.
-//! Each list is checked once, when it is read.
+//! The file holds a certificate revocation list (RFC 5280), or several lists of different CAs, just as `ca.pem` may hold
+//! several CAs. A list contains the serial numbers of the revoked certificates, and the signature of its CA. The
+//! signature is checked once, when the list is read.
 //!
-//! Deliberately absent: the revocation check of rustls. It finds the list of an authority by the authority's name, and
-//! all of ours have the same. It would refuse all keys of one authority while `ca.pem` names two.
+//! Deliberately absent: the revocation check of rustls. It finds the list of a CA by the CA's name, and all our CAs have
+//! the same name. So while `ca.pem` holds two CAs, it would refuse all certificates of one of them.
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
 use super::certificate::Serial;
-use super::files::{REVOKED, Result, bad};
+use super::files::{KeysError, REVOKED, Result, bad};
 use super::trust::cryptography;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use std::collections::BTreeMap;
 use webpki::{BorrowedCertRevocationList, EndEntityCert};
 
-/// Revoked keys, and when each was revoked.
+/// Revoked certificates, and when each was revoked.
 pub(super) type Revoked = BTreeMap<Serial, UnixTime>;
 
-/// A list whose signature was checked.
+/// A revocation list whose signature was checked.
 #[derive(Clone, Debug)]
 pub(super) struct SignedList {
+    /// The list as it was signed, in DER.
     pub(super) der: Vec<u8>,
+    /// The certificate of the CA that has signed the list.
     pub(super) signer: CertificateDer<'static>,
     pub(super) revoked: Revoked,
 }
 
 impl SignedList {
-    /// The lists in the text of a file; `None`: the file is missing. One of these authorities must have signed each.
+    /// Parse the lists in the text of a file. `text` is `None` if the file is missing, which means no lists. One of these
+    /// CAs must have signed each list.
     pub(super) fn parse_all(text: Option<&[u8]>, authorities: &[CertificateDer<'static>]) -> Result<Vec<SignedList>> {
         let Some(text) = text else { return Ok(Vec::new()) };
         let lists: std::result::Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();
-        let is_whole = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().is_some_and(is_end);
+        // A file that was cut short must not pass for a file with fewer lists.
+        let last_line = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
+        let is_whole = last_line.is_some_and(is_end);
         match lists {
             Ok(lists) if is_whole && !lists.is_empty() => {
                 lists.iter().map(|list| SignedList::verify(list.to_vec(), authorities)).collect()
@@ -41,6 +47,7 @@ impl SignedList {
         }
     }
 
+    /// Parse a list in DER. An error unless one of these CAs has signed it.
     pub(super) fn verify(der: Vec<u8>, authorities: &[CertificateDer<'static>]) -> Result<SignedList> {
         let Some(signer) = authorities.iter().find(|authority| has_signed(authority, &der)) else {
             return bad(format!(
@@ -51,8 +58,8 @@ impl SignedList {
         Ok(SignedList { revoked: entries(&der)?, signer: signer.clone(), der })
     }
 
-    /// Whether the other list is superfluous beside this one. The list of another authority never is: that authority
-    /// may be trusted for longer.
+    /// Whether this list has all revocations of the other list, which is then superfluous. The list of another CA never
+    /// is superfluous, because that CA may be trusted for longer.
     pub(super) fn contains(&self, other: &SignedList) -> bool {
         self.signer == other.signer && other.revoked.keys().all(|serial| self.revoked.contains_key(serial))
     }
@@ -63,26 +70,32 @@ fn is_end(line: &[u8]) -> bool {
     line.starts_with(b"-----END ")
 }
 
+/// The revocations in a list in DER.
 fn entries(list: &[u8]) -> Result<Revoked> {
-    let parsed = BorrowedCertRevocationList::from_der(list);
-    let entries = parsed.and_then(|list| {
-        let entries =
-            list.into_iter().map(|entry| entry.map(|entry| (entry.serial_number.to_vec(), entry.revocation_date)));
-        entries.collect()
-    });
-    entries.or_else(|why| bad(format!("{REVOKED} cannot be used: {why}")))
+    let unusable = |why: webpki::Error| KeysError::new(format!("{REVOKED} cannot be used: {why}"));
+    let parsed = BorrowedCertRevocationList::from_der(list).map_err(unusable)?;
+    let mut revoked = Revoked::new();
+    for entry in &parsed {
+        let entry = entry.map_err(unusable)?;
+        revoked.insert(entry.serial_number.to_vec(), entry.revocation_date);
+    }
+    Ok(revoked)
 }
 
-/// A revocation list is a sequence of the signed part, the algorithm, and the signature.
+/// Whether this CA has signed the list.
 fn has_signed(authority: &CertificateDer, list: &[u8]) -> bool {
+    // A revocation list is a sequence of the signed part, the algorithm, and the signature.
     let parts = yasna::parse_der(list, |reader| {
-        reader.read_sequence(|parts| {
-            let signed = parts.next().read_der()?;
-            parts.next().read_der()?;
-            Ok((signed, parts.next().read_bitvec_bytes()?.0))
+        reader.read_sequence(|sequence| {
+            let signed = sequence.next().read_der()?;
+            let _algorithm = sequence.next().read_der()?;
+            let (signature, _bits) = sequence.next().read_bitvec_bytes()?;
+            Ok((signed, signature))
         })
     });
     let Ok((signed, signature)) = parts else { return false };
+
+    // Instead of decoding the list's algorithm, try all that the library has.
     let algorithms = cryptography().signature_verification_algorithms.all;
     let Ok(authority) = EndEntityCert::try_from(authority) else { return false };
     algorithms.iter().any(|algorithm| authority.verify_signature(*algorithm, &signed, &signature).is_ok())

@@ -1,6 +1,8 @@
-//! The file `ledger`: a line that names the format, the CRC-32C of the rest, and the entries.
+//! The file `ledger`, which keeps the [`Ledger`] across restarts. Without it, a machine that restarts would accept
+//! revoked certificates again until it has asked a node.
 //!
-//! A node keeps the whole ledger in its data directory. Other processes keep the revocations beside their keys.
+//! A node keeps the whole ledger in its data directory. Other processes keep only the revocations, in their certificate
+//! directory. The file has a line that names the format, the CRC-32C of the rest, and the entries.
 
 use super::files::{Result, failed};
 use super::ledger::{Entry, Ledger, Scope};
@@ -10,18 +12,20 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const LEDGER: &str = "ledger";
-const MARK: &[u8] = b"keelfs-ledger-1\n";
+const FORMAT_LINE: &[u8] = b"keelfs-ledger-1\n";
 
+/// Where a process saves its ledger, and which part of it.
 #[derive(Clone)]
 pub(super) struct LedgerFile {
     pub(super) directory: PathBuf,
     pub(super) scope: Scope,
-    /// The digest of what the next start of this process would know.
-    pub(super) saved: u64,
+    /// The digest of what the next start of this process would know. While the ledger has this digest, it need not be
+    /// saved.
+    pub(super) saved_digest: u64,
 }
 
 impl LedgerFile {
-    /// Blocks until the file is durable.
+    /// Replace the file. Blocks until the new file is durable.
     pub(super) fn write(&self, ledger: &Ledger) -> Result<()> {
         match self.scope {
             Scope::All => write(&self.directory, &ledger.entries(Scope::All)),
@@ -30,7 +34,8 @@ impl LedgerFile {
     }
 }
 
-/// Several processes use one directory of keys, and each may have learned other revocations.
+/// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned other
+/// revocations. So the file is merged with `ledger`, under a lock.
 fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
     let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
     if owner != rustix::process::geteuid().as_raw() {
@@ -38,8 +43,9 @@ fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
     }
     let lock = durable::try_lock(directory).map_err(|why| failed("lock", directory, &why))?;
     let _lock = lock.ok_or_else(|| failed("lock", directory, &"another process writes there"))?;
+
     for entry in read(directory)? {
-        // The entries of a former authority end here.
+        // The entries of a former CA are refused, and so vanish from the file.
         let _ = ledger.add(entry);
     }
     write(directory, &ledger.entries(Scope::Revocations))
@@ -47,12 +53,13 @@ fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
 
 fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {
     let file = directory.join(LEDGER);
-    let entries = codec::encode(LEDGER, entries).map_err(|why| failed("write", &file, &why))?;
-    let bytes = [MARK, &crc32c::crc32c(&entries).to_le_bytes(), &entries].concat();
+    let encoded = codec::encode(LEDGER, entries).map_err(|why| failed("write", &file, &why))?;
+    let bytes = [FORMAT_LINE, &crc32c::crc32c(&encoded).to_le_bytes(), &encoded].concat();
     durable::replace(&file, &bytes, 0o644).map_err(|why| failed("write", &file, &why))
 }
 
-/// A missing file has no entries. A damaged one is an error, because revoked keys would work again.
+/// Read the entries of the file in this directory. A missing file has no entries. A damaged file is an error, because
+/// revoked certificates would work again.
 pub(super) fn read(directory: &Path) -> Result<Vec<Entry>> {
     let file = directory.join(LEDGER);
     let damaged = "it is damaged. Delete it: this machine then learns the revocations from the other nodes";
@@ -63,8 +70,9 @@ pub(super) fn read(directory: &Path) -> Result<Vec<Entry>> {
     }
 }
 
+/// `None`: the file is damaged.
 fn decode(bytes: &[u8]) -> Option<Vec<Entry>> {
-    let (checksum, entries) = bytes.strip_prefix(MARK)?.split_first_chunk()?;
+    let (checksum, entries) = bytes.strip_prefix(FORMAT_LINE)?.split_first_chunk()?;
     if u32::from_le_bytes(*checksum) != crc32c::crc32c(entries) {
         return None;
     }

@@ -1,4 +1,8 @@
-//! The authorities that a process trusts, and their verdict on a certificate.
+//! The CAs that a process trusts, and the checks of a certificate against them.
+//!
+//! TLS checks the certificate of the other end during a handshake. The same checks are needed at other times too: when a
+//! process loads its own certificate, when the ledger gets an invitation, and while a connection lasts. Revocations are
+//! not checked here, but in the ledger.
 
 use super::files::{AUTHORITY, KeysError, Result, certificates};
 use crate::tls_error::describe;
@@ -10,6 +14,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+/// The cryptographic algorithms for TLS and for signatures.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum algorithms, but aws-lc would add a large C library to each build"
@@ -18,18 +23,23 @@ pub fn cryptography() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// The end of the year 9999.
+/// The end of the year 9999, since the Unix epoch: the last time that a certificate can name.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
+/// The CAs in `ca.pem`, in the forms that their users need.
 pub(super) struct Trust {
     /// The contents of `ca.pem`.
     pub(super) text: Vec<u8>,
+    /// The certificates of the CAs.
     pub(super) authorities: Vec<CertificateDer<'static>>,
+    /// With these, a caller checks the certificate of a server.
     pub(super) roots: Arc<RootCertStore>,
+    /// With this, a server checks the certificate of a caller. The methods below use it too.
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Trust {
+    /// Parse the contents of `ca.pem`.
     pub(super) fn parse(text: &[u8]) -> Result<Arc<Trust>> {
         let unusable = |why: String| KeysError::new(format!("{AUTHORITY} cannot be used: {why}"));
         let authorities = certificates(AUTHORITY, text)?;
@@ -37,6 +47,7 @@ impl Trust {
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|why| unusable(why.to_string()))?;
         }
+
         let roots = Arc::new(roots);
         let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), Arc::new(cryptography()));
         let verifier = builder.build().map_err(|why| unusable(why.to_string()))?;
@@ -50,14 +61,16 @@ impl Trust {
         verified.map(drop).map_err(|why| KeysError::of_tls(&why))
     }
 
-    /// The same now. An error here names the file; a refusal by other processes would not.
+    /// Check the chain from a file at the current time. The error names the file, which a later refusal by another process
+    /// could not do.
     pub(super) fn check_file(&self, file: &str, chain: &[CertificateDer]) -> Result<()> {
         self.verify(chain, SystemTime::now()).map_err(|why| why.prefixed(format!("{file} is not valid")))
     }
 
     /// The last second in which a certificate is valid.
     pub(super) fn expiry(&self, certificate: &CertificateDer) -> Result<SystemTime> {
-        // The library tells the time only in this error, which comes before all other checks.
+        // The library reveals the date only in the error for an expired certificate. So verify the certificate in the far
+        // future. That error comes before all other checks.
         let last = match self.verifier.verify_client_cert(certificate, &[], UnixTime::since_unix_epoch(LAST_TIME)) {
             Ok(_) => LAST_TIME,
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
@@ -70,8 +83,9 @@ impl Trust {
         Ok(UNIX_EPOCH + last)
     }
 
-    /// The certificate may have expired.
+    /// Whether one of the CAs has signed this certificate, even if it has expired since.
     pub(super) fn has_signed(&self, certificate: &CertificateDer) -> bool {
-        self.expiry(certificate).and_then(|last| self.verify(std::slice::from_ref(certificate), last)).is_ok()
+        let Ok(last_valid) = self.expiry(certificate) else { return false };
+        self.verify(std::slice::from_ref(certificate), last_valid).is_ok()
     }
 }
