@@ -9,12 +9,16 @@
 //! Deliberately absent: retries of a failed sync. After the first failure the kernel marks the pages clean, and a
 //! second sync succeeds without writing them. So after an error, the log is not written any more.
 
+#[doc(hidden)]
+pub mod damage;
 pub(crate) mod descriptors;
 pub mod lock;
 pub mod read_only;
-#[doc(hidden)]
-pub mod rot;
 pub mod simulated;
+
+// Released names.
+#[doc(hidden)]
+pub use damage as rot;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
