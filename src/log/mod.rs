@@ -22,7 +22,7 @@
 //! | 2 | `disk` | one directory of files: real, read-only or simulated |
 //! | 3 | `segment` | the bytes of a segment file, and verified reads of its records |
 //! | 4 | `memory` `space` | the index, recent entries, the queue of the writer, and the reserve on the disk |
-//! | 5 | `snapshots` `note` | the other files of a log: Raft snapshots, and small sidecar files |
+//! | 5 | `snapshots` `sidecar` | the other files of a log: Raft snapshots, and small sidecar files |
 //! | 6 | `writer` `read` | appending and reading |
 //! | 7 | `recovery` `maintenance` | opening after a crash; freeing space and repairing damage |
 //!
@@ -51,11 +51,11 @@ mod memory;
 
 mod entry;
 mod error;
-mod note;
 mod options;
 mod read;
 mod recovery;
 mod segment;
+mod sidecar;
 mod snapshots;
 mod space;
 #[cfg(test)]
