@@ -25,7 +25,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// A copy of this error. [`io::Error`] cannot be cloned: its copy has the same kind and text, but no error number.
-    pub fn again(&self) -> StorageError {
+    pub fn duplicate(&self) -> StorageError {
         match self {
             StorageError::Io { operation, file, source } => StorageError::Io {
                 operation,
@@ -48,6 +48,14 @@ impl StorageError {
     /// Whether the disk is full, as opposed to failing.
     pub fn is_full(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if is_full(source))
+    }
+}
+
+// Released names.
+impl StorageError {
+    #[doc(hidden)]
+    pub fn again(&self) -> StorageError {
+        self.duplicate()
     }
 }
 

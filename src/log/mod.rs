@@ -401,7 +401,7 @@ impl Log {
         while self.pump() {}
         match receive.recv() {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(error.again()),
+            Ok(Err(error)) => Err(error.duplicate()),
             Err(_) => Err(self.shared.invalid_call("the log is closed".into())),
         }
     }

@@ -216,7 +216,7 @@ impl Replay {
             return Ok(last);
         }
 
-        match damage.map(StorageError::again) {
+        match damage.map(StorageError::duplicate) {
             Some(StorageError::Damaged { file, offset, index: known, what }) => {
                 Err(StorageError::Damaged { file, offset, index: known.or(Some(index)), what })
             }

@@ -141,14 +141,8 @@ impl StagedSnapshot {
     }
 
     /// The identity of this snapshot.
-    pub fn what(&self) -> &SnapshotId {
+    pub fn id(&self) -> &SnapshotId {
         &self.id
-    }
-
-    /// The released name.
-    #[doc(hidden)]
-    pub fn place(self) -> Result<u64, StorageError> {
-        self.publish()
     }
 
     /// Make this the newest snapshot, and remove older ones. Returns its size in bytes.
@@ -298,7 +292,7 @@ impl std::fmt::Debug for SnapshotReader {
 
 impl SnapshotReader {
     /// The identity of this snapshot.
-    pub fn what(&self) -> SnapshotId {
+    pub fn id(&self) -> SnapshotId {
         SnapshotId { last: self.last, meta: self.meta.clone() }
     }
 
@@ -448,5 +442,26 @@ impl SnapshotInput {
         self.offset += more as u64;
         self.buffer = buffer.into();
         Ok(())
+    }
+}
+
+// Released names.
+impl StagedSnapshot {
+    #[doc(hidden)]
+    pub fn what(&self) -> &SnapshotId {
+        self.id()
+    }
+
+    #[doc(hidden)]
+    pub fn place(self) -> Result<u64, StorageError> {
+        self.publish()
+    }
+}
+
+// Released names.
+impl SnapshotReader {
+    #[doc(hidden)]
+    pub fn what(&self) -> SnapshotId {
+        self.id()
     }
 }

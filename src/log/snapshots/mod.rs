@@ -64,7 +64,7 @@ impl Log {
 
     /// Publish a snapshot, and remember its id and size. The caller holds the snapshot lock.
     fn publish(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
-        let id = staged.what().clone();
+        let id = staged.id().clone();
         let published = staged.publish();
 
         // After an error, the id stays unknown, so that the next use reads the files.
@@ -103,7 +103,7 @@ impl Log {
         let known = self.runner.newest_snapshot.lock().clone();
         match known {
             Some(known) => Ok(Some(known)),
-            None => Ok(self.open_snapshot()?.map(|reader| reader.what())),
+            None => Ok(self.open_snapshot()?.map(|reader| reader.id())),
         }
     }
 
@@ -115,7 +115,7 @@ impl Log {
 
         // Remember the id only if no newer snapshot was skipped as damaged.
         *self.runner.newest_snapshot.lock() = match &opened {
-            Ok((Some(reader), None)) => Some(reader.what()),
+            Ok((Some(reader), None)) => Some(reader.id()),
             _ => None,
         };
         let (reader, skipped) = opened?;
@@ -133,7 +133,7 @@ impl Log {
 
     /// The highest index up to which this directory holds everything: the last entry of the log or of the newest
     /// snapshot. The snapshot may be ahead of the log if the process ended before it recorded the purge.
-    pub fn reach(&self) -> u64 {
+    pub fn highest_index(&self) -> u64 {
         let snapshot_end = self.newest_snapshot().ok().flatten().map(|snapshot| snapshot.last.index);
         let log_end = self.state().last.map(|id| id.index);
         log_end.max(snapshot_end).unwrap_or(0)
@@ -168,5 +168,13 @@ impl Log {
             *self.runner.newest_snapshot.lock() = None;
         }
         verified
+    }
+}
+
+// Released names.
+impl Log {
+    #[doc(hidden)]
+    pub fn reach(&self) -> u64 {
+        self.highest_index()
     }
 }

@@ -475,9 +475,9 @@ fn a_truncated_body_never_comes_back_after_two_reclaims() {
 fn the_reach_of_a_log_includes_its_snapshot() {
     let disk = SimulatedDisk::new();
     let log = open(&disk, 1).unwrap();
-    assert_eq!(log.reach(), 0);
+    assert_eq!(log.highest_index(), 0);
     append(&log, &(0..3).map(|i| entry(1, i, 9, 100)).collect::<Vec<_>>()).unwrap();
-    assert_eq!(log.reach(), 2);
+    assert_eq!(log.highest_index(), 2);
     let last = entry(1, 10, 0, 0).id;
     let (done, _) = callback();
     log.purge(last, done);
@@ -485,5 +485,5 @@ fn the_reach_of_a_log_includes_its_snapshot() {
     log.write_snapshot(last, meta, &mut items.map(Ok)).unwrap();
     let log = open(&disk.crash(Survival::Nothing), 2).unwrap();
     assert_eq!(log.state().last.map(|last| last.index), Some(2), "the purge is lost");
-    assert_eq!(log.reach(), 10);
+    assert_eq!(log.highest_index(), 10);
 }
