@@ -7,7 +7,7 @@
 //! Nodes of earlier releases refuse both requests.
 
 use super::identity::Caller;
-use super::keys::{Entry, Keys, Scope, Serial};
+use super::keys::{Entry, Keys, LedgerPart, Serial};
 use super::link::Link;
 use super::message::{KIND_LEDGER, Message, NetError};
 use bytes::Bytes;
@@ -22,7 +22,11 @@ const UNKNOWN_KIND: &str = "message kind";
 #[derive(Serialize, Deserialize)]
 enum Request {
     /// Ask for a part of the node's ledger. `digest` is that of the same part of the caller's ledger.
-    Get { scope: Scope, digest: u64 },
+    Get {
+        #[serde(rename = "scope")]
+        part: LedgerPart,
+        digest: u64,
+    },
     /// Add an entry to the node's ledger.
     Add(Entry),
 }
@@ -53,8 +57,8 @@ impl From<CodecError> for GossipError {
 }
 
 /// Add what a node knows to the ledger in `keys`, in memory. Returns the serial number of the node's certificate.
-pub async fn learn(link: &Link, keys: &Keys, scope: Scope, deadline: Instant) -> Result<Serial, GossipError> {
-    let request = Request::Get { scope, digest: keys.ledger().digest(scope) };
+pub async fn learn(link: &Link, keys: &Keys, part: LedgerPart, deadline: Instant) -> Result<Serial, GossipError> {
+    let request = Request::Get { part, digest: keys.ledger().digest(part) };
     let response = call(link, &request, deadline).await?;
     keys.learn_all(response.entries.map_err(GossipError::Failed)?);
     Ok(response.serial)
@@ -93,7 +97,7 @@ pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Mes
 /// Returns the entries for the response, or why the request is not allowed or has failed.
 async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<Entry>, String> {
     match request {
-        Request::Get { scope: Scope::All, .. } | Request::Add(_) if caller.limit.is_some() => {
+        Request::Get { part: LedgerPart::All, .. } | Request::Add(_) if caller.limit.is_some() => {
             Err("a scoped certificate cannot manage the certificates of the cluster".into())
         }
         Request::Add(Entry::Use { .. }) => Err("only a node records the use of a certificate".into()),
@@ -102,9 +106,9 @@ async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<E
             keys.save_ledger().await.map_err(|why| why.to_string())?;
             Ok(Vec::new())
         }
-        Request::Get { scope, digest } => {
+        Request::Get { part, digest } => {
             let ledger = keys.ledger();
-            Ok(if ledger.digest(scope) == digest { Vec::new() } else { ledger.entries(scope) })
+            Ok(if ledger.digest(part) == digest { Vec::new() } else { ledger.entries(part) })
         }
     }
 }

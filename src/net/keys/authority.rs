@@ -114,7 +114,7 @@ pub fn issue(authority_directory: &Path, directory: &Path, role: Role) -> Result
 }
 
 /// Like [`issue`], for a client with a scoped certificate, which allows only what `limit` says.
-pub fn issue_limited(authority_directory: &Path, directory: &Path, limit: &Limit) -> Result<()> {
+pub fn issue_scoped(authority_directory: &Path, directory: &Path, limit: &Limit) -> Result<()> {
     create(authority_directory, directory, holder_params(Role::Client, SCOPED_NAME, Some(limit))?)
 }
 

@@ -59,7 +59,8 @@ pub struct Invited {
 
 /// A part of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Scope {
+#[serde(rename = "Scope")]
+pub enum LedgerPart {
     /// The revocations are all that a client needs. They tell nothing about other clients.
     Revocations,
     All,
@@ -157,9 +158,9 @@ impl Ledger {
     }
 
     /// The entries of this part of the ledger.
-    pub fn entries(&self, scope: Scope) -> Vec<Entry> {
+    pub fn entries(&self, part: LedgerPart) -> Vec<Entry> {
         let mut entries: Vec<_> = self.lists.iter().map(|list| Entry::Revocations(list.der.clone())).collect();
-        if scope == Scope::All {
+        if part == LedgerPart::All {
             entries.extend(self.invited().map(|invited| Entry::Invitation(invited.invitation.clone())));
             entries.extend(self.uses.iter().cloned().map(|(serial, node)| Entry::Use { serial, node }));
         }
@@ -173,13 +174,13 @@ impl Ledger {
 
     /// A hash of this part of the ledger. Two ledgers have the same digest if neither can learn anything from the other.
     /// So it covers the single revocations, and not the lists in which they have arrived.
-    pub(crate) fn digest(&self, scope: Scope) -> u64 {
+    pub(crate) fn digest(&self, part: LedgerPart) -> u64 {
         let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
         let mut facts = BTreeSet::new();
         for list in &self.lists {
             facts.extend(list.revoked.keys().map(|serial| hash(b"revoked", serial, &list.signer)));
         }
-        if scope == Scope::All {
+        if part == LedgerPart::All {
             facts.extend(self.invited.keys().map(|serial| hash(b"invited", serial, b"")));
             facts.extend(self.uses.iter().map(|(serial, node)| hash(b"used", serial, node.as_bytes())));
         }

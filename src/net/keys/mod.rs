@@ -30,12 +30,16 @@ mod store;
 mod trust;
 
 pub use authority::{
-    CERTIFICATE_TIME, Issued, create_authority, invitation_entry, issue, issue_limited, issued, ledger_of, revoke,
+    CERTIFICATE_TIME, Issued, create_authority, invitation_entry, issue, issue_scoped, issued, ledger_of, revoke,
     revoke_serials,
 };
 pub use certificate::{Limit, Role, Serial};
 pub use files::KeysError;
-pub use ledger::{BadEntry, Entry, Invited, Ledger, Scope};
+pub use ledger::{BadEntry, Entry, Invited, Ledger, LedgerPart};
+
+// Released names.
+#[doc(hidden)]
+pub use {LedgerPart as Scope, issue_scoped as issue_limited};
 
 use super::tls_error::NEW_KEYS;
 use certificate::Subject;
@@ -138,7 +142,7 @@ impl Keys {
 
         keys.learn_all(store::read(directory)?);
         // Everything in the ledger comes from the directory, so nothing needs to be saved yet.
-        keys.ledger_file.lock().saved_digest = keys.ledger().digest(Scope::Revocations);
+        keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
 
@@ -166,7 +170,7 @@ impl Keys {
 
         // The ledger is carried over under the channel's lock, so that no entry that arrives meanwhile is lost.
         self.loaded.send_modify(|loaded| {
-            reread.learn_all(loaded.ledger.entries(Scope::All));
+            reread.learn_all(loaded.ledger.entries(LedgerPart::All));
             *loaded = reread.loaded.borrow().clone();
         });
 
@@ -204,7 +208,7 @@ impl Keys {
             server_config: Arc::new(server.map_err(mismatch)?),
         };
 
-        let ledger_file = LedgerFile { directory: directory.into(), scope: Scope::Revocations, saved_digest: 0 };
+        let ledger_file = LedgerFile { directory: directory.into(), part: LedgerPart::Revocations, saved_digest: 0 };
         Ok(Keys {
             directory: directory.into(),
             loaded: watch::Sender::new(loaded),
@@ -281,14 +285,14 @@ impl Keys {
     /// Read the ledger in a node's data directory, and save it there from now on. The caller has locked the directory.
     pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
         self.learn_all(store::read(data)?);
-        *self.ledger_file.lock() = LedgerFile { directory: data.into(), scope: Scope::All, saved_digest: 0 };
+        *self.ledger_file.lock() = LedgerFile { directory: data.into(), part: LedgerPart::All, saved_digest: 0 };
         self.check_not_revoked()
     }
 
     /// Make the ledger durable, if it has grown.
     pub async fn save_ledger(&self) -> Result<()> {
         let file = self.ledger_file.lock().clone();
-        if self.ledger().digest(file.scope) == file.saved_digest {
+        if self.ledger().digest(file.part) == file.saved_digest {
             return Ok(());
         }
         let keys = self.clone();
@@ -302,7 +306,7 @@ impl Keys {
         let _saving = self.saving.lock();
         let ledger = self.ledger();
         file.write(&ledger)?;
-        self.ledger_file.lock().saved_digest = ledger.digest(file.scope);
+        self.ledger_file.lock().saved_digest = ledger.digest(file.part);
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 //! directory. The file has a line that names the format, the CRC-32C of the rest, and the entries.
 
 use super::files::{Result, failed};
-use super::ledger::{Entry, Ledger, Scope};
+use super::ledger::{Entry, Ledger, LedgerPart};
 use keelfs_base::{codec, durable};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +18,7 @@ const FORMAT_LINE: &[u8] = b"keelfs-ledger-1\n";
 #[derive(Clone)]
 pub(super) struct LedgerFile {
     pub(super) directory: PathBuf,
-    pub(super) scope: Scope,
+    pub(super) part: LedgerPart,
     /// The digest of what the next start of this process would know. While the ledger has this digest, it need not be
     /// saved.
     pub(super) saved_digest: u64,
@@ -27,9 +27,9 @@ pub(super) struct LedgerFile {
 impl LedgerFile {
     /// Replace the file. Blocks until the new file is durable.
     pub(super) fn write(&self, ledger: &Ledger) -> Result<()> {
-        match self.scope {
-            Scope::All => write(&self.directory, &ledger.entries(Scope::All)),
-            Scope::Revocations => write_shared(&self.directory, ledger.clone()),
+        match self.part {
+            LedgerPart::All => write(&self.directory, &ledger.entries(LedgerPart::All)),
+            LedgerPart::Revocations => write_shared(&self.directory, ledger.clone()),
         }
     }
 }
@@ -48,7 +48,7 @@ fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
         // The entries of a former CA are refused, and so vanish from the file.
         let _ = ledger.add(entry);
     }
-    write(directory, &ledger.entries(Scope::Revocations))
+    write(directory, &ledger.entries(LedgerPart::Revocations))
 }
 
 fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {

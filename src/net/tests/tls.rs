@@ -1,7 +1,7 @@
 //! Links with keys: which callers are accepted, and the errors of those that are not.
 
 use super::*;
-use crate::keys::{BadEntry, Scope, create_authority, invitation_entry, issue, ledger_of, revoke, revoke_serials};
+use crate::keys::{BadEntry, LedgerPart, create_authority, invitation_entry, issue, ledger_of, revoke, revoke_serials};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -381,13 +381,13 @@ fn a_ledger_takes_only_what_a_trusted_authority_has_signed() {
     let (keys, victim) = (files.keys("ours/node"), files.keys("ours/client").serial());
     let theirs = files.at("theirs");
     revoke_serials(&theirs, std::slice::from_ref(&victim), &keys.ledger()).unwrap();
-    let list = ledger_of(&theirs).unwrap().entries(Scope::All).remove(0);
+    let list = ledger_of(&theirs).unwrap().entries(LedgerPart::All).remove(0);
     let named = |name, keys: &str| invitation_entry(name, &files.at(keys).join("cert.pem"), true).unwrap();
     assert_eq!(keys.learn(list.clone()), Err(BadEntry::Untrusted));
     assert_eq!(keys.learn(named("stranger", "theirs/client")), Err(BadEntry::Untrusted));
     keys.learn(named("first", "ours/client")).unwrap();
     keys.learn(named("second", "ours/client")).unwrap();
-    assert_eq!(keys.ledger().entries(Scope::All), [named("first", "ours/client")]);
+    assert_eq!(keys.ledger().entries(LedgerPart::All), [named("first", "ours/client")]);
 
     // The thief of a former authority keeps nobody out.
     files.trust("ours/node", "theirs");
