@@ -458,7 +458,8 @@ impl Log {
         &self.shared.syncs
     }
 
-    /// Register a callback for the first fatal error of the writer. If the log has already failed, it is called at once.
+    /// Register a callback for the first fatal error of the writer. If the log has already failed, it is called at
+    /// once.
     pub fn on_failure(&self, call: Box<dyn FnOnce(Arc<StorageError>) + Send>) {
         let mut memory = self.shared.memory.lock();
         match memory.failed.clone() {

@@ -1,8 +1,8 @@
 //! Sidecar files: files of a few bytes beside the log, which are overwritten in place.
 //!
-//! A node has some small facts that are no part of Raft. For example, the file `clock` says when the last entry arrived,
-//! and the file `scrub` how far the scrub has got. The content is opaque here. A file holds the length of its content, a
-//! checksum over length and content, and the content.
+//! A node has some small facts that are no part of Raft. For example, the file `clock` says when the last entry
+//! arrived, and the file `scrub` how far the scrub has got. The content is opaque here. A file holds the length of its
+//! content, a checksum over length and content, and the content.
 //!
 //! A sidecar file may be lost, and after a power failure an older version may be back. So it must hold only what a node
 //! can do without.

@@ -57,8 +57,8 @@ fn flip(file: &Path, content: &[u8], position: usize) {
     open.write_all_at(&[content[position] ^ 4], position as u64).unwrap();
 }
 
-/// The positions at which `bytes` occur in `content`. The search is in this crate, because the crate of the tests is not
-/// optimized.
+/// The positions at which `bytes` occur in `content`. The search is in this crate, because the crate of the tests is
+/// not optimized.
 #[inline(never)]
 pub fn occurrences(content: &[u8], bytes: &[u8]) -> Vec<usize> {
     (0..content.len()).filter(|at| content[*at] == bytes[0] && content[*at..].starts_with(bytes)).collect()

@@ -103,8 +103,8 @@ pub trait DiskFile: Send + Sync {
     fn has_name(&self, _name: &str) -> io::Result<bool> {
         Ok(true)
     }
-    /// Allow the file to be closed between uses, and to be opened again by this name. The file must be durable, and must
-    /// keep the name until [`keep_open`](Self::keep_open).
+    /// Allow the file to be closed between uses, and to be opened again by this name. The file must be durable, and
+    /// must keep the name until [`keep_open`](Self::keep_open).
     fn release(&self, _name: &str) {}
     /// Undo [`release`](Self::release): hold a descriptor again, so that the file can be renamed or removed.
     fn keep_open(&self) -> io::Result<()> {
@@ -193,8 +193,8 @@ impl Disk for RealDisk {
     }
 }
 
-/// Whether the file system has run out of inodes, and so can create no file even with free blocks. A file system without
-/// a limit on inodes, such as btrfs, reports a total of 0.
+/// Whether the file system has run out of inodes, and so can create no file even with free blocks. A file system
+/// without a limit on inodes, such as btrfs, reports a total of 0.
 pub fn lacks_inodes(disk: &StatVfs) -> bool {
     disk.f_files > 0 && disk.f_favail == 0
 }

@@ -84,7 +84,8 @@ impl Log {
                 other => other?,
             }
 
-            // On a full disk, free the space right away. A segment can become a spare only if nothing else refers to it.
+            // On a full disk, free the space right away. A segment can become a spare only if nothing else refers to
+            // it.
             drop(segment);
             if self.shared.free_space().free == 0 {
                 self.shared.remove_segments(unused)?;

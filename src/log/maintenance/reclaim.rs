@@ -6,7 +6,8 @@
 //!
 //! A crash may undo a purge or a truncation that is not durable yet, and then the bodies are live again. So a reclaim
 //! first notes what it may free, in a [`Cutoff`], and waits until everything that is queued by then is durable: a
-//! *barrier*. The work runs in the thread of the caller, and holds the lock only for a limited number of bodies at a time.
+//! *barrier*. The work runs in the thread of the caller, and holds the lock only for a limited number of bodies at a
+//! time.
 //!
 //! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
 
@@ -71,7 +72,8 @@ impl Log {
             return false;
         }
         let Ok(start) = self.read_body(index, 0, PROBE_BYTES) else { return true };
-        // If the body really begins with zeros, its first block verifies even in a hole. Then only the whole body tells.
+        // If the body really begins with zeros, its first block verifies even in a hole. Then only the whole body
+        // tells.
         start.iter().all(|byte| *byte == 0) && self.read_body(index, 0, length).is_err()
     }
 

@@ -1,7 +1,7 @@
 //! Removes segments that are no longer needed, or keeps their files as spares for the [reserve](crate::space).
 //!
-//! A segment is no longer needed when it holds neither an entry of the Raft log nor a live body. Its votes and purges do
-//! not matter, because the first record of the next segment repeats them.
+//! A segment is no longer needed when it holds neither an entry of the Raft log nor a live body. Its votes and purges
+//! do not matter, because the first record of the next segment repeats them.
 //!
 //! Truncations do matter. For example, segment 7 holds entry 42, and segment 8 truncates that entry. If only segment 8
 //! were removed, a restart would find entry 42 and its body again. So a segment with a truncation is removed only after

@@ -126,7 +126,8 @@ impl Index {
         }
         self.first = self.first.max(upto.index + 1);
         self.purged = Some(upto);
-        // A ring buffer cycles through all of its capacity, so without this it would keep the memory of the longest log.
+        // A ring buffer cycles through all of its capacity, so without this it would keep the memory of the longest
+        // log.
         self.slots.shrink_to(2 * self.slots.len());
     }
 
@@ -213,7 +214,8 @@ impl Index {
                 self.add_dead(previous);
             }
         } else if position.body_bytes > 0 {
-            // The entry was purged while it was queued. Its body is live, unless it was removed or an import replaces it.
+            // The entry was purged while it was queued. Its body is live, unless it was removed or an import replaces
+            // it.
             match self.body(index) {
                 Some(body) if body.kind == RecordKind::Entry => {
                     self.set_body(index, BodyPosition { kind: RecordKind::Entry, position })

@@ -5,8 +5,9 @@
 //! changes in memory, and the log in memory is ahead of the disk by the jobs that are not completed yet.
 //!
 //! For example, a follower appends entry 42, and a new leader replaces that entry before it is written. The queue is
-//! then: entry 42, callback, truncation, another entry 42, callback. The writer writes both entries, but only the second
-//! position may enter the index. So each queued entry and import has a *serial*, a number that is never used again.
+//! then: entry 42, callback, truncation, another entry 42, callback. The writer writes both entries, but only the
+//! second position may enter the index. So each queued entry and import has a *serial*, a number that is never used
+//! again.
 //!
 //! When nothing is queued, the writer may still write a *mark*: a record of how far the log is durable and committed.
 

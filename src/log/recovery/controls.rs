@@ -1,8 +1,8 @@
 //! Rebuilds the vote, the committed point, the purge point and the last entry from the records of one segment.
 //!
 //! The first record of a segment holds all four values, and later records update them. For example, a State record with
-//! the last entry 40, the entries 41 and 42, and a truncation after 41 give the last entry 41. So the older segments are
-//! not needed for these values.
+//! the last entry 40, the entries 41 and 42, and a truncation after 41 give the last entry 41. So the older segments
+//! are not needed for these values.
 
 use bytes::Bytes;
 

@@ -170,8 +170,8 @@ impl Replay {
         missing
     }
 
-    /// Build the index. If entries are missing, the purge point in `recorded` moves up to the snapshot that covers them,
-    /// and this new purge point is returned too.
+    /// Build the index. If entries are missing, the purge point in `recorded` moves up to the snapshot that covers
+    /// them, and this new purge point is returned too.
     pub fn into_index(
         self,
         disk: &dyn Disk,
@@ -188,7 +188,8 @@ impl Replay {
         Ok((self.build(recorded), new_purge_point))
     }
 
-    /// Build the index of the entries that follow a snapshot without a gap. `snapshot` is the last entry that it covers.
+    /// Build the index of the entries that follow a snapshot without a gap. `snapshot` is the last entry that it
+    /// covers.
     pub fn into_salvaged_index(self, snapshot: Option<EntryId>) -> SalvagedIndex {
         let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
 

@@ -47,7 +47,7 @@ pub fn open_tail(
     // The State record was synced before the segment got its name.
     let proven = scan.durable.max(state.position.end());
 
-    // Corruption: the first `corrupt_gaps` gaps.
+    // The gaps before the proven offset are corruption. They are the first `corrupt_gaps` of all gaps.
     let corrupt_gaps = if bugs::is_enabled(Bug::TruncatedDamage) {
         0
     } else {
@@ -56,7 +56,7 @@ pub fn open_tail(
     replay.note_gaps(&segment, &scan, corrupt_gaps)?;
     let fetched = fetch_lost_end(&segment, &scan, corrupt_gaps, fetch)?;
 
-    // Torn writes.
+    // Damage after the proven offset is a torn write. Cut it off, and make the unproven records before it durable.
     let torn_at = first_torn(&segment, &scan, proven, corrupt_gaps)?;
     check_end_is_readable(&segment, &scan, torn_at)?;
     prepare_for_appends(disk, &segment, &mut scan, torn_at)?;

@@ -1,17 +1,18 @@
 //! The files of Raft snapshots: their layout, and how they are written and read.
 //!
-//! A snapshot can be large, so it is streamed as a sequence of opaque *items*, each with a checksum. The first item, the
-//! *meta*, is the caller's description of the snapshot. The header names the last entry that the snapshot covers. The
-//! layout gives the offset and the length of each field:
+//! A snapshot can be large, so it is streamed as a sequence of opaque *items*, each with a checksum. The first item,
+//! the *meta*, is the caller's description of the snapshot. The header names the last entry that the snapshot covers.
+//! The layout gives the offset and the length of each field:
 //!
 //! ```text
-//! header 64:  0 8 "keelsnap" │ 8 4 format version │ 12 4 zero │ 16 8 term │ 24 8 node │ 32 8 index │ 40 20 zero │ 60 4 CRC32C
+//! header 64:  0 8 "keelsnap" │ 8 4 format version │ 12 4 zero │ 16 8 term │ 24 8 node │ 32 8 index │ 40 20 zero │
+//!             60 4 CRC32C
 //! item:       0 4 length │ 4 4 CRC32C of the bytes │ bytes            (the first item is the meta)
 //! end:        0 4 0xffffffff │ 4 4 CRC32C of 8..20 │ 8 8 items without the meta │ 16 4 CRC32C of all before the end
 //! ```
 //!
-//! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under a
-//! temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
+//! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under
+//! a temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
 //! removed.
 //!
 //! A snapshot is opened only after its whole file was verified, so it is read twice, the second time usually from the
@@ -79,7 +80,8 @@ fn decode_header(bytes: &[u8]) -> Result<EntryId, HeaderError> {
     }
 }
 
-/// A complete and durable snapshot under a temporary name. If it is dropped before it is published, its file is removed.
+/// A complete and durable snapshot under a temporary name. If it is dropped before it is published, its file is
+/// removed.
 pub struct StagedSnapshot {
     disk: Arc<dyn Disk>,
     temporary: String,

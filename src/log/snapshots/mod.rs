@@ -96,9 +96,9 @@ impl Log {
         self.shared.disk.open(name).ok()
     }
 
-    /// The id of the newest snapshot. It usually comes from memory, without waiting for a snapshot that is being written
-    /// or read. If no snapshot was opened or written yet, or if the newest was found damaged, this reads the file like
-    /// [`open_snapshot`](Self::open_snapshot).
+    /// The id of the newest snapshot. It usually comes from memory, without waiting for a snapshot that is being
+    /// written or read. If no snapshot was opened or written yet, or if the newest was found damaged, this reads the
+    /// file like [`open_snapshot`](Self::open_snapshot).
     pub fn newest_snapshot(&self) -> Result<Option<SnapshotId>, StorageError> {
         let known = self.runner.newest_snapshot.lock().clone();
         match known {

@@ -9,8 +9,8 @@
 //! 4. enters their positions in the index, and calls the callbacks in order.
 //!
 //! Each record says how far the segment was synced when the record was written. By that, recovery tells corruption from
-//! a torn write. So the next batch proves that entries 41 and 42 were durable. If no batch follows, the writer appends a
-//! *mark* for that purpose: a small record that also holds the committed point.
+//! a torn write. So the next batch proves that entries 41 and 42 were durable. If no batch follows, the writer appends
+//! a *mark* for that purpose: a small record that also holds the committed point.
 //!
 //! Invariants:
 //!

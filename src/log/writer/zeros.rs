@@ -47,7 +47,8 @@ impl Zeros {
         let blocks = ahead_bytes.min(rest_of_segment) / BLOCK_BYTES as u64;
         self.end = from + blocks * BLOCK_BYTES as u64;
 
-        // One block at a time: a large write gets one large folio in the page cache, which each sync would have to search.
+        // One block at a time: a large write gets one large folio in the page cache, which each sync would have to
+        // search.
         for at in (from..self.end).step_by(BLOCK_BYTES) {
             segment.file.write_at(at, &mut [IoSlice::new(&[0; BLOCK_BYTES])]).map_err(|e| segment.io("write", e))?;
         }

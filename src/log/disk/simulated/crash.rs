@@ -1,8 +1,8 @@
 //! What survives on a simulated disk when the power fails.
 //!
-//! Everything that was synced survives. The unsynced changes consist of *pieces*, which survive or vanish independently:
-//! each sector of a write is a piece, and so is each other change. For example, of a write of three sectors only the
-//! second may reach the disk. The test chooses the surviving pieces with a [`Survival`].
+//! Everything that was synced survives. The unsynced changes consist of *pieces*, which survive or vanish
+//! independently: each sector of a write is a piece, and so is each other change. For example, of a write of three
+//! sectors only the second may reach the disk. The test chooses the surviving pieces with a [`Survival`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
