@@ -119,9 +119,9 @@ impl NodeAddress {
         }
     }
 
-    /// Whether a node with a name must listen on IPv6 addresses too, because other machines may resolve the name only to
-    /// such an address. IPv6 addresses are often public. So a node without a certificate (`has_keys` is false) listens
-    /// on them only if its name has no IPv4 address.
+    /// Whether a node with a name must listen on IPv6 addresses too, because other machines may resolve the name only
+    /// to such an address. IPv6 addresses are often public. So a node without a certificate (`has_keys` is false)
+    /// listens on them only if its name has no IPv4 address.
     pub async fn needs_ipv6(&self, has_keys: bool) -> bool {
         match self {
             NodeAddress::At(_) => false,

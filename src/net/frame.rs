@@ -1,7 +1,7 @@
 //! Frames: the layout of a message on the wire.
 //!
-//! A frame is a *prelude* of 32 bytes, followed by the header and the body of the message. The prelude and the header are
-//! together the *head*. The layout gives the offset of each field:
+//! A frame is a *prelude* of 32 bytes, followed by the header and the body of the message. The prelude and the header
+//! are together the *head*. The layout gives the offset of each field:
 //!
 //! ```text
 //!  0  magic "kf"        2  version      3  kind        4  direction (0 request, 1 response) 5  zero ×3
@@ -301,8 +301,8 @@ pub(super) async fn write_frames(
     }
 }
 
-/// Await a transfer of this many bytes. An error if it takes longer than [`FRAME_TIME`] plus the time for these bytes at
-/// the minimum rate.
+/// Await a transfer of this many bytes. An error if it takes longer than [`FRAME_TIME`] plus the time for these bytes
+/// at the minimum rate.
 async fn within_deadline<T>(bytes: usize, transfer: impl Future<Output = Result<T>>) -> Result<T> {
     // Most transfers end at once, and need no timer.
     let mut transfer = pin!(transfer);

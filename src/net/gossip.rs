@@ -1,8 +1,8 @@
 //! How the [ledger](super::keys::Ledger) of certificates spreads among the machines of a cluster.
 //!
-//! For example, `keelfs invite --revoke` gives the new revocation to each node that it reaches ([`tell`]). A node that was
-//! down asks the others later ([`learn`]), and so do clients. Such a request carries a digest of the caller's ledger, and
-//! the node sends its entries only if its own digest differs.
+//! For example, `keelfs invite --revoke` gives the new revocation to each node that it reaches ([`tell`]). A node that
+//! was down asks the others later ([`learn`]), and so do clients. Such a request carries a digest of the caller's
+//! ledger, and the node sends its entries only if its own digest differs.
 //!
 //! Nodes of earlier releases refuse both requests.
 

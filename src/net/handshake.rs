@@ -1,8 +1,8 @@
 //! The handshake: before the first message, both ends identify themselves and check each other.
 //!
-//! An address does not prove who listens there: the port may belong to another cluster by now, or to a node that has lost
-//! its disk. So the caller sends a [`Hello`], such as "node 1 of this cluster, for node 2". The server responds with one
-//! of these:
+//! An address does not prove who listens there: the port may belong to another cluster by now, or to a node that has
+//! lost its disk. So the caller sends a [`Hello`], such as "node 1 of this cluster, for node 2". The server responds
+//! with one of these:
 //!
 //! * A [`Welcome`] with its own identity, which the caller checks in turn.
 //! * A *refusal* with a reason, such as a wrong cluster id. The caller may try again.
@@ -73,7 +73,8 @@ pub(super) async fn connect(
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
     if let Err(rejection) = admit(&welcome, admission) {
-        // Tell the rejected node. It may learn this in no other way: if it believes that it leads, it calls nobody else.
+        // Tell the rejected node. It may learn this in no other way: if it believes that it leads, it calls nobody
+        // else.
         send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
         return Err(refused(rejection.why));
     }

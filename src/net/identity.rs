@@ -1,8 +1,8 @@
 //! Who a process is, and whether it may take part.
 //!
 //! In each handshake, both ends present their [`Identity`]. A node id alone is not enough. For example, node 2 starts
-//! from an old copy of its data directory, and has forgotten a vote. If it voted again, a term could get two leaders. So
-//! a node also describes its [`Start`], and the [`AdmissionCheck`] of the other end may answer with a [`Rejection`].
+//! from an old copy of its data directory, and has forgotten a vote. If it voted again, a term could get two leaders.
+//! So a node also describes its [`Start`], and the [`AdmissionCheck`] of the other end may answer with a [`Rejection`].
 
 use super::keys::{Keys, Limit};
 use super::message::{KIND_REJECTED, Message, Purpose, SUPERSEDED};

@@ -1,9 +1,9 @@
 //! The id of a recovered cluster says which cluster it replaces.
 //!
-//! After the loss of a majority, `keelfs recover` makes a new cluster from a remaining node. Nodes and clients of the old
-//! cluster may come back later, and must learn that their cluster was replaced. For example, cluster A is recovered at
-//! entry 90, which gives cluster B. The id of B has the same *family* as that of A, counts one recovery, and names entry
-//! 90. So B [supersedes] A.
+//! After the loss of a majority, `keelfs recover` makes a new cluster from a remaining node. Nodes and clients of the
+//! old cluster may come back later, and must learn that their cluster was replaced. For example, cluster A is recovered
+//! at entry 90, which gives cluster B. The id of B has the same *family* as that of A, counts one recovery, and names
+//! entry 90. So B [supersedes] A.
 //!
 //! Every node and every handshake has the id anyway. So all members of a recovered cluster, also those that join later,
 //! recognise the nodes and clients of its predecessors, and a client that reaches both knows which one is current. The

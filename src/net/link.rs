@@ -2,7 +2,8 @@
 //!
 //! A link connects when it is first used, and again after its connection was lost. Each connection has a task, which
 //! writes the queued requests and reads the responses. For example, a mount starts a slow read as call 1, and then a
-//! lookup as call 2. The response to call 2 arrives first, and the task hands it to the caller that waits for that number.
+//! lookup as call 2. The response to call 2 arrives first, and the task hands it to the caller that waits for that
+//! number.
 //!
 //! Invariants:
 //!
@@ -322,7 +323,8 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
         return NetError::CertificateDate { address, why };
     }
 
-    // The kernel reports `PermissionDenied` too, for a firewall. Unlike the errors of this crate, it has an error number.
+    // The kernel reports `PermissionDenied` too, for a firewall. Unlike the errors of this crate, it has an error
+    // number.
     let is_from_kernel = error.raw_os_error().is_some();
     match error.kind() {
         // A process has responded, but refused the handshake or speaks another protocol.

@@ -4,10 +4,10 @@
 //! the same call number, in any order. A [`Server`] accepts links, checks the callers, and passes each message to a
 //! [`Handler`]. Messages are opaque here.
 //!
-//! For example, a leader calls [`Link::call`] with a heartbeat for node 2. The link connects, both ends check each other
-//! in a handshake, and the heartbeat goes out as call 1. The handler of node 2 returns a message, which comes back as the
-//! response to call 1. A node keeps one link to each other node for each [`Purpose`], so that bulk data never delays
-//! that heartbeat.
+//! For example, a leader calls [`Link::call`] with a heartbeat for node 2. The link connects, both ends check each
+//! other in a handshake, and the heartbeat goes out as call 1. The handler of node 2 returns a message, which comes
+//! back as the response to call 1. A node keeps one link to each other node for each [`Purpose`], so that bulk data
+//! never delays that heartbeat.
 //!
 //! | file | what it holds |
 //! |---|---|

@@ -19,8 +19,8 @@ const REACH_TIME: Duration = Duration::from_secs(2);
 /// The reason if a process accepts the connection, but does not send the token.
 const TAKEN: &str = "another program listens there";
 
-/// Whether this error of [`reaches`] would remain once the new node runs. It is recognised by its words, because nodes of
-/// all releases send it as text.
+/// Whether this error of [`reaches`] would remain once the new node runs. It is recognised by its words, because nodes
+/// of all releases send it as text.
 pub fn is_hopeless(why: &str) -> bool {
     why.contains(TAKEN) || why.contains(LOOKUP_FAILED)
 }

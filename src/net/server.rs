@@ -7,10 +7,11 @@
 //!
 //! No caller may exhaust the node's memory, so requests and responses take *permits* from *budgets*, which are
 //! semaphores. For example, a client sends a write of 1 MiB. The request takes one permit for a call of its connection,
-//! and 1 MiB from the budget of all clients. If a budget is used up, the server stops reading from that connection until
-//! other requests end.
+//! and 1 MiB from the budget of all clients. If a budget is used up, the server stops reading from that connection
+//! until other requests end.
 //!
-//! A *peer* is another node. Each connection of a peer has budgets of its own, so clients cannot use up what Raft needs.
+//! A *peer* is another node. Each connection of a peer has budgets of its own, so clients cannot use up what Raft
+//! needs.
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::gossip;
@@ -236,8 +237,9 @@ impl<H: Handler> Server<H> {
         let shared_budget = node.is_none().then(|| self.client_response_bytes.clone());
         let responses = Responses::new(queue, shared_budget);
 
+        let unrecorded = certificate.clone();
         let ended = tokio::select! {
-            ended = self.read_requests(read, &caller, certificate.clone(), request_bytes, responses, disconnected) => ended,
+            ended = self.read_requests(read, &caller, unrecorded, request_bytes, responses, disconnected) => ended,
             ended = write_frames(&mut write, &mut frames, WriteDeadline::MinimumRate) => ended,
             why = tls::no_longer_accepted(certificate) => {
                 return self.log_refusal(address, &format!("the caller is no longer accepted: {why}"));
@@ -378,9 +380,9 @@ impl<H: Handler> Server<H> {
 
 /// Limits the number of handshakes in progress.
 ///
-/// At [`HANDSHAKES_MAX`], the next connection waits for the oldest handshake, and aborts that handshake when it is older
-/// than [`HANDSHAKE_TIME_CROWDED`]. Real callers send their hello at once. So silent connections cannot keep them out,
-/// and after a power failure, when all callers connect at the same time, none of them is disconnected.
+/// At [`HANDSHAKES_MAX`], the next connection waits for the oldest handshake, and aborts that handshake when it is
+/// older than [`HANDSHAKE_TIME_CROWDED`]. Real callers send their hello at once. So silent connections cannot keep them
+/// out, and after a power failure, when all callers connect at the same time, none of them is disconnected.
 #[derive(Default)]
 struct Handshakes {
     /// Oldest first. Handshakes that have ended are removed only when the queue is full.

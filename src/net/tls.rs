@@ -88,8 +88,8 @@ pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
     let _ = tokio::time::timeout(LINGER_TIME, tokio::io::copy(read, &mut tokio::io::sink())).await;
 }
 
-/// Wait until the certificate of the other end is no longer accepted, and return the reason. Without a certificate, this
-/// never returns.
+/// Wait until the certificate of the other end is no longer accepted, and return the reason. Without a certificate,
+/// this never returns.
 pub(super) async fn no_longer_accepted(certificate: Option<PeerCertificate>) -> String {
     match certificate {
         Some(certificate) => certificate.wait_until_invalid().await,

@@ -5,8 +5,8 @@
 
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
-/// The advice for a certificate that must be replaced. It names no single command, because the right one depends on which
-/// machine has the CA.
+/// The advice for a certificate that must be replaced. It names no single command, because the right one depends on
+/// which machine has the CA.
 pub(super) const NEW_KEYS: &str = "for a new certificate, see --new-keys in `keelfs setup --help`";
 
 /// How a node's reason begins if it refuses a revoked certificate.

@@ -1,8 +1,8 @@
 //! The writing side of a link: one future that writes the queued frames, and that two parties may poll.
 //!
 //! Normally the link's task polls that future. But a mount makes its requests on the threads that read from the kernel,
-//! and waking another thread to write a request takes longer than the node needs to answer it. So a caller that has just
-//! queued a frame may poll the future itself, and so write the frame on its own thread.
+//! and waking another thread to write a request takes longer than the node needs to answer it. So a caller that has
+//! just queued a frame may poll the future itself, and so write the frame on its own thread.
 //!
 //! The socket and the queue wake whoever polled last. So a caller's last poll uses the waker of the link's task, which
 //! then continues if the socket was full.

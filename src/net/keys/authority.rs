@@ -55,8 +55,8 @@ impl Authority {
         Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
-    /// A ledger with the revocations in `revoked.pem`. Fails if that list is damaged, because a new list would then lack
-    /// its revocations.
+    /// A ledger with the revocations in `revoked.pem`. Fails if that list is damaged, because a new list would then
+    /// lack its revocations.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
         let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
@@ -148,7 +148,8 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
 }
 
 /// Add certificates to `revoked.pem` in the directory of a CA. `keys` are certificate directories, or files of
-/// certificates. Returns the path of the list and how many certificates it contains. On an error, the list is not changed.
+/// certificates. Returns the path of the list and how many certificates it contains. On an error, the list is not
+/// changed.
 pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, usize)> {
     let authority = Authority::open(authority_directory)?;
     let mut serials = Vec::new();
@@ -232,7 +233,8 @@ fn authority_params() -> CertificateParams {
     params
 }
 
-/// The parameters of the certificate of a node or a client. `dns_name` stands for the role, or marks a scoped certificate.
+/// The parameters of the certificate of a node or a client. `dns_name` stands for the role, or marks a scoped
+/// certificate.
 fn holder_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
     let mut params = base_params(&format!("keelfs {role}"), CERTIFICATE_TIME);
     let ascii = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));

@@ -112,8 +112,8 @@ pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     Ok(normalized(&text).into_bytes())
 }
 
-/// An error if the private key in `text` is encrypted. Both PEM forms of an encrypted key that OpenSSL writes contain the
-/// word `ENCRYPTED`.
+/// An error if the private key in `text` is encrypted. Both PEM forms of an encrypted key that OpenSSL writes contain
+/// the word `ENCRYPTED`.
 pub(super) fn check_unencrypted(file: &str, text: &[u8]) -> Result<()> {
     let mut words = text.split(|byte| matches!(byte, b' ' | b',' | b'\n'));
     if words.any(|word| word == b"ENCRYPTED") {

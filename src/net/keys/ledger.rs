@@ -1,8 +1,8 @@
 //! The ledger: what a cluster knows about its certificates. It says which were invited, used and revoked.
 //!
-//! For example, `keelfs invite` creates a certificate for a laptop, and adds an [`Invitation`] that gives the certificate
-//! a name. When the laptop works with a node, that node adds an [`Entry::Use`]. If the laptop is stolen, the operator
-//! revokes the certificate by its name, which adds a signed list with its serial number.
+//! For example, `keelfs invite` creates a certificate for a laptop, and adds an [`Invitation`] that gives the
+//! certificate a name. When the laptop works with a node, that node adds an [`Entry::Use`]. If the laptop is stolen,
+//! the operator revokes the certificate by its name, which adds a signed list with its serial number.
 //!
 //! The ledger is a set that only grows, so its copies merge in any order. Decision: it is not in the Raft log. A node
 //! needs it before its first connection, and a stolen certificate must be refused also while there is no majority.
@@ -172,8 +172,8 @@ impl Ledger {
         self.lists.iter().map(|list| list.der.len()).sum::<usize>() + self.invited_bytes + self.uses_bytes
     }
 
-    /// A hash of this part of the ledger. Two ledgers have the same digest if neither can learn anything from the other.
-    /// So it covers the single revocations, and not the lists in which they have arrived.
+    /// A hash of this part of the ledger. Two ledgers have the same digest if neither can learn anything from the
+    /// other. So it covers the single revocations, and not the lists in which they have arrived.
     pub(crate) fn digest(&self, part: LedgerPart) -> u64 {
         let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
         let mut facts = BTreeSet::new();

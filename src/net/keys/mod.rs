@@ -1,8 +1,8 @@
 //! Certificates: how a process proves that it belongs to a cluster, and in which role.
 //!
 //! Each cluster has its own certificate authority (CA), and every certificate that the CA has signed belongs to this
-//! cluster, until the CA revokes it. A certificate names a [`Role`], and a scoped certificate also a [`Limit`]. It names
-//! no address, because nodes move, and no node id, because the cluster assigns that later.
+//! cluster, until the CA revokes it. A certificate names a [`Role`], and a scoped certificate also a [`Limit`]. It
+//! names no address, because nodes move, and no node id, because the cluster assigns that later.
 //!
 //! A process loads its [`Keys`] from a certificate directory with these files:
 //!
@@ -16,8 +16,8 @@
 //! ```
 //!
 //! Revocations accumulate in the [`Ledger`], from `revoked.pem` and from other machines. They also end connections that
-//! exist already. For example, a node learns that the certificate of a connected mount is revoked. [`Keys::learn`] wakes
-//! all connections, each checks the certificate of its other end again, and the mount's connection closes.
+//! exist already. For example, a node learns that the certificate of a connected mount is revoked. [`Keys::learn`]
+//! wakes all connections, each checks the certificate of its other end again, and the mount's connection closes.
 //!
 //! Deliberately absent: a revocation service that each connection asks, because each connection would depend on it.
 
@@ -96,8 +96,8 @@ struct LoadedKeys {
     server_config: Arc<ServerConfig>,
 }
 
-/// Which certificates a process accepts, to compare it with other processes: the number and a hash of its CAs, and of its
-/// revocations. The hashes have 48 bits, so that a metric holds them exactly.
+/// Which certificates a process accepts, to compare it with other processes: the number and a hash of its CAs, and of
+/// its revocations. The hashes have 48 bits, so that a metric holds them exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     pub authorities: u64,
@@ -146,8 +146,8 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Read the same directory again. All clones then use the new files for new connections, and existing connections end
-    /// if the new files do not accept them. On an error, the previous files stay in use. Revoked certificates stay
+    /// Read the same directory again. All clones then use the new files for new connections, and existing connections
+    /// end if the new files do not accept them. On an error, the previous files stay in use. Revoked certificates stay
     /// revoked, whatever the files say.
     pub fn reload(&self) -> Result<()> {
         let result = self.try_reload();
@@ -174,7 +174,8 @@ impl Keys {
             *loaded = reread.loaded.borrow().clone();
         });
 
-        // If the new list revokes our own certificate, it takes effect anyway: the other certificates in it may be stolen.
+        // If the new list revokes our own certificate, it takes effect anyway: the other certificates in it may be
+        // stolen.
         if let Err(why) = self.check_not_revoked() {
             tracing::error!("{why}");
         }
@@ -275,7 +276,8 @@ impl Keys {
         is_new.map(drop)
     }
 
-    /// Merge the entries of another ledger. Bad entries are left out: for example, the other machine may trust other CAs.
+    /// Merge the entries of another ledger. Bad entries are left out: for example, the other machine may trust other
+    /// CAs.
     pub(super) fn learn_all(&self, entries: Vec<Entry>) {
         for entry in entries {
             let _ = self.learn(entry);
@@ -458,7 +460,8 @@ fn server_config(
     Ok(config)
 }
 
-/// Check that other processes will still accept the certificate in this directory when `time` has passed. `Err`: why not.
+/// Check that other processes will still accept the certificate in this directory when `time` has passed. `Err`: why
+/// not.
 pub fn valid_for(directory: &Path, time: Duration) -> Result<()> {
     let texts = KeyTexts::read(directory)?;
     let chain = certificates(CERTIFICATE, &texts.certificate)?;

@@ -1,11 +1,11 @@
 //! `revoked.pem`: the certificates that a CA has revoked.
 //!
-//! The file holds a certificate revocation list (RFC 5280), or several lists of different CAs, just as `ca.pem` may hold
-//! several CAs. A list contains the serial numbers of the revoked certificates, and the signature of its CA. The
+//! The file holds a certificate revocation list (RFC 5280), or several lists of different CAs, just as `ca.pem` may
+//! hold several CAs. A list contains the serial numbers of the revoked certificates, and the signature of its CA. The
 //! signature is checked once, when the list is read.
 //!
-//! Deliberately absent: the revocation check of rustls. It finds the list of a CA by the CA's name, and all our CAs have
-//! the same name. So while `ca.pem` holds two CAs, it would refuse all certificates of one of them.
+//! Deliberately absent: the revocation check of rustls. It finds the list of a CA by the CA's name, and all our CAs
+//! have the same name. So while `ca.pem` holds two CAs, it would refuse all certificates of one of them.
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
@@ -31,8 +31,8 @@ pub(super) struct SignedList {
 }
 
 impl SignedList {
-    /// Parse the lists in the text of a file. `text` is `None` if the file is missing, which means no lists. One of these
-    /// CAs must have signed each list.
+    /// Parse the lists in the text of a file. `text` is `None` if the file is missing, which means no lists. One of
+    /// these CAs must have signed each list.
     pub(super) fn parse_all(text: Option<&[u8]>, authorities: &[CertificateDer<'static>]) -> Result<Vec<SignedList>> {
         let Some(text) = text else { return Ok(Vec::new()) };
         let lists: std::result::Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();

@@ -34,8 +34,8 @@ impl LedgerFile {
     }
 }
 
-/// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned other
-/// revocations. So the file is merged with `ledger`, under a lock.
+/// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned
+/// other revocations. So the file is merged with `ledger`, under a lock.
 fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
     let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
     if owner != rustix::process::geteuid().as_raw() {

@@ -1,8 +1,8 @@
 //! The CAs that a process trusts, and the checks of a certificate against them.
 //!
-//! TLS checks the certificate of the other end during a handshake. The same checks are needed at other times too: when a
-//! process loads its own certificate, when the ledger gets an invitation, and while a connection lasts. Revocations are
-//! not checked here, but in the ledger.
+//! TLS checks the certificate of the other end during a handshake. The same checks are needed at other times too: when
+//! a process loads its own certificate, when the ledger gets an invitation, and while a connection lasts. Revocations
+//! are not checked here, but in the ledger.
 
 use super::files::{AUTHORITY, KeysError, Result, certificates};
 use crate::tls_error::describe;
@@ -61,16 +61,16 @@ impl Trust {
         verified.map(drop).map_err(|why| KeysError::of_tls(&why))
     }
 
-    /// Check the chain from a file at the current time. The error names the file, which a later refusal by another process
-    /// could not do.
+    /// Check the chain from a file at the current time. The error names the file, which a later refusal by another
+    /// process could not do.
     pub(super) fn check_file(&self, file: &str, chain: &[CertificateDer]) -> Result<()> {
         self.verify(chain, SystemTime::now()).map_err(|why| why.prefixed(format!("{file} is not valid")))
     }
 
     /// The last second in which a certificate is valid.
     pub(super) fn expiry(&self, certificate: &CertificateDer) -> Result<SystemTime> {
-        // The library reveals the date only in the error for an expired certificate. So verify the certificate in the far
-        // future. That error comes before all other checks.
+        // The library reveals the date only in the error for an expired certificate. So verify the certificate in the
+        // far future. That error comes before all other checks.
         let last = match self.verifier.verify_client_cert(certificate, &[], UnixTime::since_unix_epoch(LAST_TIME)) {
             Ok(_) => LAST_TIME,
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
