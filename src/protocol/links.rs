@@ -21,7 +21,7 @@ const LINKS_MAX: usize = 96;
 
 /// The connection that a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
+pub enum ConnectionKind {
     /// Read indexes.
     Confirm,
     /// What a client that keeps answers has to drop, and probes.
@@ -34,24 +34,24 @@ pub enum Lane {
     Bulk,
 }
 
-impl Lane {
-    pub fn of(body: &Bytes) -> Lane {
-        if body.len() > SMALL_BYTES { Lane::Bulk } else { Lane::Small }
+impl ConnectionKind {
+    pub fn of(body: &Bytes) -> ConnectionKind {
+        if body.len() > SMALL_BYTES { ConnectionKind::Bulk } else { ConnectionKind::Small }
     }
 }
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct To {
+pub struct Destination {
     pub address: SocketAddr,
     /// The node that must answer there. `None`: any node of the cluster.
     pub node: Option<NodeId>,
-    pub lane: Lane,
+    pub lane: ConnectionKind,
 }
 
 pub struct Links {
     pub own: Identity,
-    open: Mutex<BTreeMap<To, Link>>,
+    open: Mutex<BTreeMap<Destination, Link>>,
     refusals: Repeated,
     /// The cluster time in the last response that had one.
     pub heard: Mutex<Option<ClusterTime>>,
@@ -71,7 +71,7 @@ impl Links {
             // The members have changed many times. Calls in flight keep their connections.
             open.clear();
         }
-        let purpose = if to.lane == Lane::Confirm { Purpose::Control } else { Purpose::Client };
+        let purpose = if to.lane == ConnectionKind::Confirm { Purpose::Control } else { Purpose::Client };
         let new = || Link::new(self.own.clone(), to.address, to.node, purpose);
         open.entry(to).or_insert_with(new).clone()
     }
@@ -80,14 +80,14 @@ impl Links {
     #[inline(never)]
     pub fn call(
         &self,
-        to: To,
+        to: Destination,
         request: Message,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(Response, Bytes), NetError>> {
         Box::pin(self.exchange(to, request, deadline))
     }
 
-    async fn exchange(&self, to: To, request: Message, deadline: Instant) -> Result<(Response, Bytes), NetError> {
+    async fn exchange(&self, to: Destination, request: Message, deadline: Instant) -> Result<(Response, Bytes), NetError> {
         let response = self.link(to).call(request, deadline).await;
         if response.as_ref().is_err_and(NetError::is_superseded) {
             self.superseded.cancel();
@@ -107,7 +107,7 @@ impl Links {
     /// As [`Links::call`], for a request whose type determines that of the response.
     pub async fn ask<C: Call>(
         &self,
-        to: To,
+        to: Destination,
         request: C,
         body: Bytes,
         deadline: Instant,
@@ -119,15 +119,15 @@ impl Links {
     #[inline(never)]
     pub fn send(
         &self,
-        to: To,
+        to: Destination,
         request: Request,
         body: Bytes,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(Response, Bytes), TryError>> {
         Box::pin(async move {
             let to = match request {
-                Request::AwaitEvents(_) | Request::AwaitLocks(_) => To { lane: Lane::Events, ..to },
-                Request::Flush(_) => To { lane: Lane::Queue, ..to },
+                Request::AwaitEvents(_) | Request::AwaitLocks(_) => Destination { lane: ConnectionKind::Events, ..to },
+                Request::Flush(_) => Destination { lane: ConnectionKind::Queue, ..to },
                 _ => to,
             };
             let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
@@ -154,3 +154,7 @@ impl Links {
 pub fn lost(error: &NetError) -> TryError {
     if error.may_have_arrived() { TryError::Unknown } else { Unavailable::Unreachable.into() }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use {ConnectionKind as Lane, Destination as To};

@@ -89,7 +89,7 @@ macro_rules! requests {
 
         /// The types of requests.
         #[derive(Clone, Copy)]
-        enum Type {
+        enum RequestType {
             $($name,)*
         }
 
@@ -99,7 +99,7 @@ macro_rules! requests {
             /// The position of its type in [`REQUEST_TYPES`].
             pub fn position(&self) -> usize {
                 match self {
-                    $(Request::$name(_) => Type::$name as usize,)*
+                    $(Request::$name(_) => RequestType::$name as usize,)*
                 }
             }
         }
@@ -254,7 +254,7 @@ impl Request {
             }
             Request::ReadFile(ReadFile { freshness, .. }) => *freshness == Freshness::Confirmed,
             // The first release for which this matters does not know these and the later ones.
-            _ => self.position() >= Type::RenewLease as usize,
+            _ => self.position() >= RequestType::RenewLease as usize,
         }
     }
 

@@ -73,7 +73,7 @@ impl Response {
     /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure,
     /// because it would be too large at every node.
     pub fn message(&self, body: Bytes) -> Message {
-        match self.disguised() {
+        match self.compatible_form() {
             Some((older, body)) => older.encode(body),
             None => self.encode(body),
         }
@@ -93,7 +93,7 @@ impl Response {
 
     pub fn from_message(message: &Message) -> Result<Response, CodecError> {
         let older: Response = decode("response", message, KIND_RESPONSE)?;
-        Ok(older.exact(&message.body))
+        Ok(older.restored_from(&message.body))
     }
 
     /// Once all nodes know timely requests, the body of the response to a command is a committed cluster time.
@@ -144,7 +144,7 @@ impl Response {
     const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
 
     /// `None`: all releases know this response.
-    pub(crate) fn disguised(&self) -> Option<(Cow<'_, Response>, Bytes)> {
+    pub(crate) fn compatible_form(&self) -> Option<(Cow<'_, Response>, Bytes)> {
         let (older, body) = match *self {
             Response::Failed(Failure::Borrowed) => (Response::Failed(Failure::NoMajority), Self::BORROWED),
             Response::Submitted(Submitted::Borrowed) => (Response::Submitted(Submitted::NotProposed), Self::BORROWED),
@@ -161,7 +161,7 @@ impl Response {
         Some((Cow::Owned(older), Bytes::from_static(body)))
     }
 
-    pub(crate) fn exact(mut self, body: &Bytes) -> Response {
+    pub(crate) fn restored_from(mut self, body: &Bytes) -> Response {
         match (&mut self, &body[..]) {
             (Response::Failed(failure @ Failure::NoMajority), Self::BORROWED) => *failure = Failure::Borrowed,
             (Response::Submitted(submitted @ Submitted::NotProposed), Self::BORROWED) => {

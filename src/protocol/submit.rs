@@ -26,12 +26,12 @@ impl Executed {
     pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
         let executed = Executed { outcome, uncertain: false };
         let response = Submit::to_response(Ok(executed.clone()));
-        let Some((older, body)) = response.disguised() else { return (executed, Bytes::new()) };
+        let Some((older, body)) = response.compatible_form() else { return (executed, Bytes::new()) };
         (Submit::from_response(older.into_owned()).unwrap_or(executed), body)
     }
 
     pub fn with_exact_refusal(self, body: &Bytes) -> Executed {
-        Submit::from_response(Submit::to_response(Ok(self.clone())).exact(body)).unwrap_or(self)
+        Submit::from_response(Submit::to_response(Ok(self.clone())).restored_from(body)).unwrap_or(self)
     }
 }
 

@@ -16,7 +16,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::READ_INDEX_TIME;
 use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Query, Refusal, SessionId, State};
-use keelfs_protocol::links::{Lane, To};
+use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{
     BodyPart, Capacity, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX, Tried,
     TryError, Unavailable,
@@ -277,7 +277,7 @@ impl Reader {
     async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
         let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
         for (node, address) in others {
-            let to = To { address, node: Some(node), lane: Lane::Bulk };
+            let to = Destination { address, node: Some(node), lane: ConnectionKind::Bulk };
             let deadline = deadline.min(Instant::now() + FETCH_TIME);
             match self.leader.links.ask(to, FetchBody { part }, Bytes::new(), deadline).await {
                 Ok(((), bytes)) if bytes.len() == part.length as usize => {

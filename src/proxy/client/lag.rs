@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_fs::Query;
-use keelfs_protocol::links::{Lane, To};
+use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{Freshness, GetRoster, RunQuery, wait_ms};
 use std::future::pending;
 use std::net::SocketAddr;
@@ -108,7 +108,7 @@ impl Client {
             Route::Here(_) => self.try_at(node, query, &Bytes::new(), until).await,
             Route::At(address) => {
                 // On a slow link, the contents of files would delay the answer on any other connection.
-                let to = To { address, node: None, lane: Lane::Renewal };
+                let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
                 self.inner.links.ask(to, query, Bytes::new(), until).await
             }
         };

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_base::timing::{PROBE_TIME, ROSTER_INTERVAL, ROSTER_LATE_TIME};
 use keelfs_protocol::GetRoster;
-use keelfs_protocol::links::{Lane, To};
+use keelfs_protocol::links::{ConnectionKind, Destination};
 use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -58,7 +58,7 @@ impl Client {
             if *silent.borrow() != Some(node) {
                 continue;
             }
-            if Lane::of(body) == Lane::Small || !self.answers(node, SECOND_PROBE_TIME).await {
+            if ConnectionKind::of(body) == ConnectionKind::Small || !self.answers(node, SECOND_PROBE_TIME).await {
                 return;
             }
         }
@@ -94,7 +94,7 @@ impl Client {
 
     async fn answers(&self, address: SocketAddr, time: Duration) -> bool {
         // No contents of files delay a response on this connection.
-        let to = To { address, node: None, lane: Lane::Renewal };
+        let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
         self.inner.links.ask(to, GetRoster {}, Bytes::new(), Instant::now() + time).await.is_ok()
     }
 }

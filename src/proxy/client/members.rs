@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use keelfs_net::keys::Scope;
 use keelfs_net::{Link, NodeId, gossip, lineage};
-use keelfs_protocol::links::{Lane, To};
+use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{Failure, GetRoster, Roster};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -50,7 +50,7 @@ impl Client {
 
     /// The connection for small requests to the node at this address.
     pub fn link_to(&self, address: SocketAddr) -> Link {
-        self.inner.links.link(To { address, node: None, lane: Lane::Small })
+        self.inner.links.link(Destination { address, node: None, lane: ConnectionKind::Small })
     }
 
     /// The [addresses](Self::addresses) of the members, as the first node that answers knows them.

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use keelfs_base::timing::{LEASED_REQUEST_TIME, RECALL_TIME_MIN, TRY_TIME};
 use keelfs_fs::{self as fs, Answer, LogIndex, Query, Refusal};
 use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
-use keelfs_protocol::links::{Lane, Links, To};
+use keelfs_protocol::links::{ConnectionKind, Links, Destination};
 use keelfs_protocol::*;
 use nodes::Nodes;
 use parking_lot::Mutex;
@@ -164,7 +164,7 @@ impl Client {
         let refused = |why: String| NetError::Refused { address, why };
         let request = Request::from(GetStatus {}).message(Bytes::new()).map_err(|e| refused(e.to_string()))?;
         let (response, _) =
-            self.inner.links.call(To { address, node: None, lane: Lane::Small }, request, deadline).await?;
+            self.inner.links.call(Destination { address, node: None, lane: ConnectionKind::Small }, request, deadline).await?;
         GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
     }
 
@@ -383,14 +383,14 @@ impl Client {
         client: u64,
         dropped: Option<u64>,
     ) -> Result<Renewal, TryError> {
-        let to = To { address: node, node: None, lane: Lane::Renewal };
+        let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
         let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + LEASED_REQUEST_TIME);
         self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(renewal, _)| renewal)
     }
 
     /// Read ahead at one node, once, without delaying small requests.
     pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
-        let (to, deadline) = (To { address: node, node: None, lane: Lane::Bulk }, Instant::now() + LEASED_REQUEST_TIME);
+        let (to, deadline) = (Destination { address: node, node: None, lane: ConnectionKind::Bulk }, Instant::now() + LEASED_REQUEST_TIME);
         let request = LeasedRead { range, wait_ms: wait_ms(deadline) };
         let (response, bytes) =
             self.inner.links.send(to, self.as_holder(request), Bytes::new(), deadline).await.ok()?;
@@ -474,7 +474,7 @@ impl Client {
                 // Only once, so that wrong verdicts cannot starve a long read.
                 () = self.falls_behind(&target), if is_read && !uncertain => Err(TryError::Unknown),
             };
-            if C::IS_COMMAND && Lane::of(body) == Lane::Bulk && self.may_be_late(&tried, heard) {
+            if C::IS_COMMAND && ConnectionKind::of(body) == ConnectionKind::Bulk && self.may_be_late(&tried, heard) {
                 tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;
             }
             match tried {
@@ -562,7 +562,7 @@ impl Client {
         let (response, body) = match target {
             Route::Here(server) => server.answer_client(request, body.clone()).await,
             Route::At(address) => {
-                let to = To { address: *address, node: None, lane: Lane::of(body) };
+                let to = Destination { address: *address, node: None, lane: ConnectionKind::of(body) };
                 self.inner.links.send(to, request, body.clone(), deadline).await?
             }
         };

@@ -11,7 +11,7 @@ use keelfs_base::limits::COMMAND_BYTES_MAX;
 use keelfs_base::timing::{ELECTION_TIMEOUT_MAX, HEARTBEAT_INTERVAL};
 use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Identity, NodeId};
-use keelfs_protocol::links::{Lane, Links, To, lost};
+use keelfs_protocol::links::{ConnectionKind, Links, Destination, lost};
 use keelfs_protocol::{
     Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, Tried, TryError, Unavailable,
     wait_ms,
@@ -96,7 +96,7 @@ impl<P: Proposer> LeaderPath<P> {
         let proposed = match self.other(leader)? {
             None => Either::Left(self.replica.propose(request, body, heard)),
             Some(address) => {
-                let to = To { address, node: Some(leader), lane: Lane::of(&body) };
+                let to = Destination { address, node: Some(leader), lane: ConnectionKind::of(&body) };
                 Either::Right(self.propose_at(to, request, body, heard, deadline))
             }
         };
@@ -109,7 +109,7 @@ impl<P: Proposer> LeaderPath<P> {
 
     async fn propose_at(
         &self,
-        to: To,
+        to: Destination,
         request: fs::Request,
         body: Bytes,
         heard: Option<ClusterTime>,
@@ -144,7 +144,7 @@ impl<P: Proposer> LeaderPath<P> {
         let Some(address) = self.other(leader)? else {
             return self.while_it_leads(leader, deadline, here(flush, body)).await;
         };
-        let asked = self.links.ask(To { address, node: Some(leader), lane: Lane::Queue }, flush, body, deadline);
+        let asked = self.links.ask(Destination { address, node: Some(leader), lane: ConnectionKind::Queue }, flush, body, deadline);
         let receipt = self.while_it_leads(leader, deadline, asked).await.map(|(receipt, _)| receipt);
         self.after_election(leader, deadline, receipt).await
     }
@@ -156,7 +156,7 @@ impl<P: Proposer> LeaderPath<P> {
         let confirmed = match self.other(leader)? {
             None => Either::Left(self.replica.read_index(confirmed)),
             Some(address) => {
-                let to = To { address, node: Some(leader), lane: Lane::Confirm };
+                let to = Destination { address, node: Some(leader), lane: ConnectionKind::Confirm };
                 Either::Right(self.read_index_at(to, confirmed, deadline))
             }
         };
@@ -168,7 +168,7 @@ impl<P: Proposer> LeaderPath<P> {
         }
     }
 
-    async fn read_index_at(&self, to: To, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
+    async fn read_index_at(&self, to: Destination, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
         let (wait_ms, none) = (wait_ms(deadline), Bytes::new());
         let (index, _) = if confirmed {
             self.links.ask(to, ConfirmIndex { wait_ms }, none, deadline).await?
@@ -182,7 +182,7 @@ impl<P: Proposer> LeaderPath<P> {
     pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
         let address = self.other(leader).ok()??;
-        let to = To { address, node: Some(leader), lane: Lane::Small };
+        let to = Destination { address, node: Some(leader), lane: ConnectionKind::Small };
         let deadline = deadline.min(Instant::now() + WRITABLE_TIME);
         self.links.ask(to, GetWritable {}, Bytes::new(), deadline).await.ok().map(|(bytes, _)| bytes)
     }
