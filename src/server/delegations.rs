@@ -1,7 +1,7 @@
 //! What a node does for write-behind: it passes on the entries of holders, and waits for them on behalf of all others.
 //! So other clients need to know nothing of delegations.
 
-use super::leader::LeaderPath;
+use super::leader::LeaderClient;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
@@ -26,7 +26,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Delegations {
     replica: Replica,
-    leader: Arc<LeaderPath<Replica>>,
+    leader: Arc<LeaderClient<Replica>>,
     /// The delegation that this node has last recalled. Thousands of requests may wait for it.
     recalled: Mutex<LogIndex>,
     /// This node stops, and passes on no more grants.
@@ -34,7 +34,7 @@ pub(crate) struct Delegations {
 }
 
 impl Delegations {
-    pub fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Delegations {
+    pub fn new(replica: Replica, leader: Arc<LeaderClient<Replica>>) -> Delegations {
         Delegations { replica, leader, recalled: Mutex::default(), is_stopping: AtomicBool::new(false) }
     }
 
@@ -113,7 +113,7 @@ impl Delegations {
             let is_supported = state.format() >= DELEGATIONS_FORMAT;
             return Ok(is_supported.then(|| state.receipt(flush.session, &[]).into()).ok_or(Refusal::Unsupported));
         }
-        if is_forwarded && !self.leader.is_here() {
+        if is_forwarded && !self.leader.is_leader() {
             return Err(TryError::NotLeader { leader: None });
         }
         if self.is_stopping.load(Relaxed) {

@@ -1,6 +1,6 @@
 //! Where the messages that arrive at a node go.
 
-use super::limited::Limited;
+use super::scoped::ScopedServer;
 use super::requests::Server;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 pub struct Dispatch {
     replica: Replica,
     server: Server,
-    limited: Limited,
+    scoped: ScopedServer,
 }
 
 impl Dispatch {
     pub fn new(replica: Replica, server: Server) -> Dispatch {
-        Dispatch { replica, limited: Limited::new(server.clone()), server }
+        Dispatch { replica, scoped: ScopedServer::new(server.clone()), server }
     }
 
     /// Answer peers and clients until `stop` is cancelled and every connection has ended.
@@ -39,7 +39,7 @@ impl Handler for Dispatch {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
         match (message.kind >= KIND_FIRST, from.node, &from.limit) {
             (true, _, None) => self.server.handle(from.node, message),
-            (true, _, Some(limit)) => self.limited.handle(from.key, limit.clone(), message),
+            (true, _, Some(limit)) => self.scoped.handle(from.key, limit.clone(), message),
             (false, Some(_), _) => self.replica.handle(from, message),
             (false, None, _) => ready(Message::refused("only nodes may send Raft messages")).boxed(),
         }

@@ -19,15 +19,15 @@ use tokio::time::timeout_at;
 const WAITING_MAX: usize = 65_536;
 
 /// The result of a round: an index at or above everything that completed before the round started.
-type Round = Result<LogIndex, TryError>;
+type RoundResult = Result<LogIndex, TryError>;
 
 #[derive(Clone)]
-pub(crate) struct ReadGate(Arc<Inner>);
+pub(crate) struct ReadGate(Arc<Rounds>);
 
-struct Inner {
-    start_round: Box<dyn Fn() -> BoxFuture<'static, Round> + Send + Sync>,
+struct Rounds {
+    start_round: Box<dyn Fn() -> BoxFuture<'static, RoundResult> + Send + Sync>,
     /// The round that has not started yet. `None`: no read waits for one.
-    next: Mutex<Option<Shared<BoxFuture<'static, Round>>>>,
+    next: Mutex<Option<Shared<BoxFuture<'static, RoundResult>>>>,
     /// Locked during a round.
     running: tokio::sync::Mutex<()>,
     permits: Semaphore,
@@ -35,20 +35,20 @@ struct Inner {
 
 impl ReadGate {
     /// The future that `start_round` returns must end in bounded time.
-    pub(crate) fn new(start_round: impl Fn() -> BoxFuture<'static, Round> + Send + Sync + 'static) -> ReadGate {
+    pub(crate) fn new(start_round: impl Fn() -> BoxFuture<'static, RoundResult> + Send + Sync + 'static) -> ReadGate {
         let (start_round, permits) = (Box::new(start_round), Semaphore::new(WAITING_MAX));
-        ReadGate(Arc::new(Inner { start_round, next: Mutex::default(), running: Default::default(), permits }))
+        ReadGate(Arc::new(Rounds { start_round, next: Mutex::default(), running: Default::default(), permits }))
     }
 
     /// Wait for the next round, and return its result.
-    pub(crate) async fn pass(&self, deadline: Instant) -> Round {
+    pub(crate) async fn pass(&self, deadline: Instant) -> RoundResult {
         let _waiting = self.0.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
         let round = self.0.next.lock().get_or_insert_with(|| self.clone().round()).clone();
         timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
     }
 
     /// The round after the current one. It is a task of its own, because the first read may be cancelled.
-    fn round(self) -> Shared<BoxFuture<'static, Round>> {
+    fn round(self) -> Shared<BoxFuture<'static, RoundResult>> {
         let round = tokio::spawn(async move {
             let _one_at_a_time = self.0.running.lock().await;
             // From here on, reads wait for another round.
@@ -66,7 +66,7 @@ mod tests {
     use tokio::sync::{mpsc, oneshot};
 
     /// A gate whose rounds the test ends.
-    fn scripted_gate() -> (ReadGate, mpsc::Receiver<oneshot::Sender<Round>>) {
+    fn scripted_gate() -> (ReadGate, mpsc::Receiver<oneshot::Sender<RoundResult>>) {
         let (started, rounds) = mpsc::channel(8);
         let gate = ReadGate::new(move || {
             let started = started.clone();
@@ -84,7 +84,7 @@ mod tests {
         Instant::now() + Duration::from_secs(20)
     }
 
-    fn read(gate: &ReadGate) -> tokio::task::JoinHandle<Round> {
+    fn read(gate: &ReadGate) -> tokio::task::JoinHandle<RoundResult> {
         let gate = gate.clone();
         tokio::spawn(async move { gate.pass(later()).await })
     }

@@ -10,21 +10,25 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `leader` `gate` `census` | requests of this node to the leader; one read index serves many reads; the open files of mounts |
+//! | 1 | `leader` `gate` `open_files` | requests of this node to the leader; one read index serves many reads; the open files of mounts |
 //! | 2 | `delegations` `reading` | recalls and queued entries of write-behind; queries and reads from this node's state |
 //! | 3 | `requests` | the response to each request |
-//! | 4 | `limited` | the checks for keys that are limited to a directory, or to reading |
+//! | 4 | `scoped` | the checks for keys that are limited to a directory, or to reading |
 //! | 5 | `dispatch` | where the messages that arrive at a node go |
 
-mod census;
+mod open_files;
 mod delegations;
 mod dispatch;
 mod gate;
 mod leader;
-mod limited;
+mod scoped;
 mod reading;
 mod requests;
 
 pub use dispatch::Dispatch;
-pub use limited::Limited;
+pub use scoped::ScopedServer;
 pub use requests::{Server, Traffic};
+
+// Released names.
+#[doc(hidden)]
+pub use ScopedServer as Limited;

@@ -10,7 +10,7 @@
 
 use super::delegations::Delegations;
 use super::gate::ReadGate;
-use super::leader::LeaderPath;
+use super::leader::LeaderClient;
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
@@ -36,14 +36,14 @@ const READ_TRIES: usize = 8;
 
 pub(crate) struct Reader {
     replica: Replica,
-    leader: Arc<LeaderPath<Replica>>,
+    leader: Arc<LeaderClient<Replica>>,
     gate: ReadGate,
     pub(crate) delegations: Delegations,
 }
 
 /// How a client asks.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub(crate) struct ReadOptions {
     pub freshness: Freshness,
     /// The session whose delegation the answer need not wait for.
     pub holder: SessionId,
@@ -51,7 +51,7 @@ pub(crate) struct Terms {
 }
 
 impl Reader {
-    pub(crate) fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Reader {
+    pub(crate) fn new(replica: Replica, leader: Arc<LeaderClient<Replica>>) -> Reader {
         let asked = leader.clone();
         let gate = ReadGate::new(move || {
             let leader = asked.clone();
@@ -69,7 +69,7 @@ impl Reader {
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
         // Without leases, every leader asks a majority, and nodes of earlier releases do not know the other request.
         let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
-        if confirmed || self.leader.is_here() {
+        if confirmed || self.leader.is_leader() {
             // openraft combines the requests itself. Another queue in front of it would only add waiting.
             self.leader.read_index(confirmed, deadline).await
         } else {
@@ -91,9 +91,9 @@ impl Reader {
 
     /// Look at a state that is as fresh as requested, and in which no delegation `blocks`. `look` returns also what its
     /// result depends on.
-    pub(crate) async fn look<T>(
+    pub(crate) async fn with_state<T>(
         &self,
-        Terms { freshness, deadline, .. }: Terms,
+        ReadOptions { freshness, deadline, .. }: ReadOptions,
         blocks: impl Fn(&State) -> Vec<Blocked>,
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Result<Local<T>, TryError> {
@@ -163,7 +163,7 @@ impl Reader {
     }
 
     /// An answer, and whether a client may keep it.
-    pub(crate) async fn query(&self, query: &Query, terms: Terms) -> Result<LeasedAnswer, TryError> {
+    pub(crate) async fn query(&self, query: &Query, options: ReadOptions) -> Result<LeasedAnswer, TryError> {
         let look = |state: &Arc<State>| {
             let sizes = || state.snapshot_sizes_with(&|index| self.replica.body_length(index));
             let answer = match query {
@@ -175,20 +175,20 @@ impl Reader {
             ((answer, without_xattrs), dependencies)
         };
         let Local { value: (answer, without_xattrs), dependencies } =
-            self.look(terms, |state| state.blockers(query, terms.holder), look).await?;
+            self.with_state(options, |state| state.blockers(query, options.holder), look).await?;
         Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
 
     /// At most [`READ_BYTES_MAX`] bytes of a file, and whether a client may keep them.
-    pub(crate) async fn read(&self, range: FileRange, terms: Terms) -> Tried<(LeasedHead, Bytes)> {
+    pub(crate) async fn read(&self, range: FileRange, options: ReadOptions) -> Tried<(LeasedHead, Bytes)> {
         self.must_be_data_node()?;
         // An empty range has the same version and dependencies, and no extents to list.
         let empty = content_query(FileRange { length: 0, ..range });
         let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
         let Local { value: state, dependencies } =
-            self.look(terms, |state| state.blockers(&empty, terms.holder), find).await?;
+            self.with_state(options, |state| state.blockers(&empty, options.holder), find).await?;
         let version = content(&state, &empty).map(|content| content.version);
-        let read = self.read_from(state, &content_query(range), terms.deadline).await?;
+        let read = self.read_from(state, &content_query(range), options.deadline).await?;
         Ok(read.map(|(head, bytes)| {
             // If the content was replaced while it was read, the bytes are newer than the state.
             let dependencies = dependencies.filter(|_| version == Ok(head.version));

@@ -1,8 +1,8 @@
 //! The response to each request.
 
-use super::census::Census;
-use super::leader::LeaderPath;
-use super::reading::{Reader, Terms};
+use super::open_files::OpenFilesPoll;
+use super::leader::LeaderClient;
+use super::reading::{Reader, ReadOptions};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout_at};
 /// A request waits at least so long for a leader. Otherwise clients would ask all nodes in turn without a pause.
 const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
 /// How often a node checks whether it still hears of a leader.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
 /// A client whose node falls silent goes to the node that is first to send its roster. That must not be a witness, which
@@ -35,12 +35,12 @@ const ORPHANS_MAX: usize = 4096;
 /// Handles messages of kinds from [`KIND_FIRST`] on. Cloning is cheap.
 #[derive(Clone)]
 pub struct Server {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ServerParts>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct ServerParts {
     pub(crate) replica: Replica,
-    leader: Arc<LeaderPath<Replica>>,
+    leader: Arc<LeaderClient<Replica>>,
     pub(crate) reader: Reader,
     pub(crate) own: Identity,
     pub(crate) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
@@ -49,7 +49,7 @@ pub(crate) struct Inner {
     metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
     /// Held during a check of the state: it cannot be stopped, and it occupies one of the threads that read the log.
     checking: Arc<tokio::sync::Mutex<()>>,
-    census: Census,
+    open_files_poll: OpenFilesPoll,
 }
 
 /// The data of files that clients have sent to a node, and got from it, in bytes.
@@ -66,12 +66,12 @@ pub(crate) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Respons
 
 impl Server {
     pub fn new(replica: Replica, own: Identity, status: impl Fn() -> NodeStatus + Send + Sync + 'static) -> Server {
-        let leader = Arc::new(LeaderPath::new(own.clone(), replica.clone()));
+        let leader = Arc::new(LeaderClient::new(own.clone(), replica.clone()));
         let reader = Reader::new(replica.clone(), leader.clone());
         let (status, requests) = (Box::new(status), Arc::new(Timings::new(REQUEST_TYPES)));
         let (metrics, checking, traffic) = (OnceLock::new(), Arc::default(), Arc::default());
-        let census = Census::default();
-        let inner = Inner { replica, leader, reader, own, status, requests, traffic, metrics, checking, census };
+        let open_files_poll = OpenFilesPoll::default();
+        let inner = ServerParts { replica, leader, reader, own, status, requests, traffic, metrics, checking, open_files_poll };
         Server { inner: Arc::new(inner) }
     }
 
@@ -136,7 +136,7 @@ impl Server {
         let (request, heard) = request.without_time();
         let (request, holder) = request.without_holder();
         let _timed = self.inner.requests.begin(request.position());
-        let Inner { replica, reader, .. } = &*self.inner;
+        let ServerParts { replica, reader, .. } = &*self.inner;
         let response = match request {
             // These responses have a body.
             Request::Propose(propose) => return self.respond_to_propose(from, propose, body, heard).await,
@@ -164,7 +164,7 @@ impl Server {
             Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),
             Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
             Request::ListOpenFiles(_) => self.open_files().await,
-            Request::MayRest(question) => self.may_rest(question),
+            Request::MayRest(question) => self.may_idle(question),
             Request::ReportOpenFiles(report) => self.note_open_files(report),
             Request::GetUsersOfDeleted(get) => self.users_of_deleted(get).await,
             Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
@@ -211,19 +211,19 @@ impl Server {
         respond::<Flush>(self.flush(flush, body, is_forwarded).boxed().await)
     }
 
-    fn terms(&self, freshness: Freshness, holder: SessionId, wait_ms: u32) -> Terms {
-        Terms { freshness, holder, deadline: self.patience(deadline(wait_ms)) }
+    fn read_options(&self, freshness: Freshness, holder: SessionId, wait_ms: u32) -> ReadOptions {
+        ReadOptions { freshness, holder, deadline: self.shorten_if_lagging(deadline(wait_ms)) }
     }
 
     async fn run_query(&self, RunQuery { query, freshness, wait_ms }: RunQuery, holder: SessionId) -> Response {
-        let terms = self.terms(freshness, holder, wait_ms);
-        let answer = self.inner.reader.query(&query, terms).map_ok(|leased| leased.answer).boxed();
+        let options = self.read_options(freshness, holder, wait_ms);
+        let answer = self.inner.reader.query(&query, options).map_ok(|leased| leased.answer).boxed();
         respond::<RunQuery>(self.unless_leaderless(freshness, answer).await)
     }
 
     async fn leased_query(&self, LeasedQuery { query, wait_ms }: LeasedQuery, holder: SessionId) -> Response {
-        let terms = self.terms(Freshness::Linearizable, holder, wait_ms);
-        let answer = self.inner.reader.query(&query, terms).map_ok(Box::new).boxed();
+        let options = self.read_options(Freshness::Linearizable, holder, wait_ms);
+        let answer = self.inner.reader.query(&query, options).map_ok(Box::new).boxed();
         respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
     }
 
@@ -232,13 +232,13 @@ impl Server {
         ReadFile { range, freshness, wait_ms }: ReadFile,
         holder: SessionId,
     ) -> (Response, Bytes) {
-        let read = self.inner.reader.read(range, self.terms(freshness, holder, wait_ms)).boxed();
+        let read = self.inner.reader.read(range, self.read_options(freshness, holder, wait_ms)).boxed();
         let read = read.map_ok(|read| read.map(|(leased, bytes)| (leased.head, bytes)));
         self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await)
     }
 
     async fn leased_read(&self, LeasedRead { range, wait_ms }: LeasedRead, holder: SessionId) -> (Response, Bytes) {
-        let read = self.inner.reader.read(range, self.terms(Freshness::Linearizable, holder, wait_ms)).boxed();
+        let read = self.inner.reader.read(range, self.read_options(Freshness::Linearizable, holder, wait_ms)).boxed();
         self.respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await)
     }
 
@@ -293,31 +293,31 @@ impl Server {
 
     fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> (Response, Bytes) {
         let orphans = self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX);
-        let body = if self.inner.census.is_running() { Bytes::from_static(b"census") } else { Bytes::new() };
+        let body = if self.inner.open_files_poll.is_running() { Bytes::from_static(b"census") } else { Bytes::new() };
         (respond::<GetOrphans>(Ok(orphans)), body)
     }
 
-    fn may_rest(&self, MayRest { session, heard }: MayRest) -> Response {
+    fn may_idle(&self, MayRest { session, heard }: MayRest) -> Response {
         // A node that is cut off would not learn that the session has come to hold a deleted file.
         let (state, is_connected) = (self.inner.replica.state(), self.inner.replica.hears_leader(LEADERLESS_TIME));
         respond::<MayRest>(Ok(is_connected && state.cluster_time() >= heard && state.may_rest(session)))
     }
 
     async fn open_files(&self) -> Response {
-        let reports = self.inner.census.take().await;
+        let reports = self.inner.open_files_poll.take().await;
         let state = self.inner.replica.state();
         let labelled = |(session, files)| Some(OpenFiles { label: state.session_label(session)?.into(), files });
         respond::<ListOpenFiles>(Ok(reports.into_iter().filter_map(labelled).collect()))
     }
 
     fn note_open_files(&self, ReportOpenFiles { session, files }: ReportOpenFiles) -> Response {
-        self.inner.census.receive(session, files);
+        self.inner.open_files_poll.receive(session, files);
         respond::<ReportOpenFiles>(Ok(()))
     }
 
     async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {
         let users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
-        let users = self.look(Freshness::Linearizable, deadline(wait_ms), |_| Vec::new(), users);
+        let users = self.with_state(Freshness::Linearizable, deadline(wait_ms), |_| Vec::new(), users);
         respond::<GetUsersOfDeleted>(users.boxed().await)
     }
 
@@ -387,20 +387,20 @@ impl Server {
     }
 
     pub(crate) async fn keep_view(&self, KeepView { wait_ms }: KeepView, path: Bytes) -> Response {
-        let kept = self.inner.reader.keep_view(path, self.patience(deadline(wait_ms))).boxed();
+        let kept = self.inner.reader.keep_view(path, self.shorten_if_lagging(deadline(wait_ms))).boxed();
         respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
     }
 
     /// Look at this node's state, as fresh as requested. `look` returns also what its result depends on.
-    pub(crate) async fn look<T: Send>(
+    pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
         deadline: Instant,
         blocks: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
-        let terms = Terms { freshness, holder: SessionId(0), deadline: self.patience(deadline) };
-        let look = self.inner.reader.look(terms, blocks, look).map_ok(|local| local.value).boxed();
+        let options = ReadOptions { freshness, holder: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
+        let look = self.inner.reader.with_state(options, blocks, look).map_ok(|local| local.value).boxed();
         self.unless_leaderless(freshness, look).await
     }
 
@@ -412,7 +412,7 @@ impl Server {
         // Without dependencies, a node with a lease need not wait for the entries that it has heard of.
         let is_enough = |applied| after.is_some_and(|after| after <= applied);
         let look = |state: &Arc<State>| (state.applied(), is_enough(state.applied()).then(Vec::new));
-        let newest = self.look(Freshness::Linearizable, deadline, |_| Vec::new(), look).await?;
+        let newest = self.with_state(Freshness::Linearizable, deadline, |_| Vec::new(), look).await?;
         Ok(match after {
             None => Ok(Events { events: Vec::new(), through: newest }),
             Some(after) if after > newest => Err(Gap::Future { newest }),
@@ -422,7 +422,7 @@ impl Server {
 
     /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so
     /// that the client asks another one.
-    fn patience(&self, deadline: Instant) -> Instant {
+    fn shorten_if_lagging(&self, deadline: Instant) -> Instant {
         if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
 
@@ -438,17 +438,17 @@ impl Server {
                 // Most answers are ready at once, and need no timer.
                 biased;
                 answer = answer => answer,
-                () = self.is_leaderless() => Err(TryError::NoMajority),
+                () = self.until_leaderless() => Err(TryError::NoMajority),
             },
         }
     }
 
     /// Resolves when this node has not heard of a leader for some time. The leader may be alive and within reach of
     /// another node that this node's clients can reach.
-    async fn is_leaderless(&self) {
+    async fn until_leaderless(&self) {
         sleep(LEADER_TIME_MIN).await;
         while self.inner.replica.hears_leader(LEADERLESS_TIME) {
-            sleep(LOOK_EVERY).await;
+            sleep(LEADER_CHECK_INTERVAL).await;
         }
     }
 
@@ -462,7 +462,7 @@ impl Server {
         let replica = &self.inner.replica;
         let is_too_new = || request.command.format() > replica.state().format();
         // A new cluster gets its format before its first session, which has the number of the entry that has opened it.
-        if is_too_new() && !replica.wait_applied(fs::LogIndex(request.session.0), self.patience(deadline)).await {
+        if is_too_new() && !replica.wait_applied(fs::LogIndex(request.session.0), self.shorten_if_lagging(deadline)).await {
             return Err(Unavailable::Lagging.into());
         }
         self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
@@ -478,7 +478,7 @@ impl Server {
         let again = matches!(request.command, Command::Snapshot(_)).then(|| request.clone());
         let mut next = Some(request);
         while let Some(request) = next {
-            match self.inner.leader.propose(request, body.clone(), heard, deadline, self.is_leaderless()).await? {
+            match self.inner.leader.propose(request, body.clone(), heard, deadline, self.until_leaderless()).await? {
                 Err(Refusal::Delegated(blocked)) => {
                     let ended =
                         self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + RECALL_TRY_TIME));
@@ -501,7 +501,7 @@ impl Server {
     pub async fn drain_delegations(&self, deadline: Instant) {
         tokio::select! {
             () = self.inner.reader.delegations.drain(deadline) => {}
-            () = self.is_leaderless() => {}
+            () = self.until_leaderless() => {}
         }
     }
 

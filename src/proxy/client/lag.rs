@@ -5,7 +5,7 @@
 //!
 //! Decision: the client leaves only if another node passes that test. A client behind a tunnel keeps waiting. So does a
 //! client whose certificate is scoped to a directory: only the node in use knows that this client may use its deleted
-//! open files (`server/limited.rs`).
+//! open files (`server/scoped.rs`).
 
 use super::{Client, Route};
 use bytes::Bytes;

@@ -62,20 +62,20 @@ impl Proposer for Replica {
     }
 }
 
-pub(crate) struct LeaderPath<P> {
+pub(crate) struct LeaderClient<P> {
     own: NodeId,
     replica: P,
     pub(crate) links: Links,
 }
 
-impl<P: Proposer> LeaderPath<P> {
-    pub(crate) fn new(own: Identity, replica: P) -> LeaderPath<P> {
+impl<P: Proposer> LeaderClient<P> {
+    pub(crate) fn new(own: Identity, replica: P) -> LeaderClient<P> {
         // Only nodes have a replica; 0 is no node id.
-        LeaderPath { own: own.node.unwrap_or_default(), replica, links: Links::new(own) }
+        LeaderClient { own: own.node.unwrap_or_default(), replica, links: Links::new(own) }
     }
 
     /// Whether this node leads, as far as it knows.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         *self.replica.leader().borrow() == Some(self.own)
     }
 
@@ -90,10 +90,10 @@ impl<P: Proposer> LeaderPath<P> {
     ) -> Result<Outcome, TryError> {
         let mut cut_off = pin!(cut_off.fuse());
         let leader = tokio::select! {
-            leader = self.known(deadline) => leader?,
+            leader = self.wait_for_leader(deadline) => leader?,
             () = &mut cut_off => return Err(TryError::NoMajority),
         };
-        let proposed = match self.other(leader)? {
+        let proposed = match self.remote_address(leader)? {
             None => Either::Left(self.replica.propose(request, body, heard)),
             Some(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::of(&body) };
@@ -101,10 +101,10 @@ impl<P: Proposer> LeaderPath<P> {
             }
         };
         let outcome = tokio::select! {
-            outcome = self.while_it_leads(leader, deadline, proposed) => outcome,
+            outcome = self.while_leader_is(leader, deadline, proposed) => outcome,
             () = cut_off => Err(TryError::Unknown),
         };
-        self.after_election(leader, deadline, outcome).await
+        self.delay_if_unreachable(leader, deadline, outcome).await
     }
 
     async fn propose_at(
@@ -140,28 +140,28 @@ impl<P: Proposer> LeaderPath<P> {
         deadline: Instant,
         here: impl FnOnce(Flush, Bytes) -> F,
     ) -> Tried<Box<Receipt>> {
-        let leader = self.known(deadline).await?;
-        let Some(address) = self.other(leader)? else {
-            return self.while_it_leads(leader, deadline, here(flush, body)).await;
+        let leader = self.wait_for_leader(deadline).await?;
+        let Some(address) = self.remote_address(leader)? else {
+            return self.while_leader_is(leader, deadline, here(flush, body)).await;
         };
         let asked = self.links.ask(Destination { address, node: Some(leader), lane: ConnectionKind::Queue }, flush, body, deadline);
-        let receipt = self.while_it_leads(leader, deadline, asked).await.map(|(receipt, _)| receipt);
-        self.after_election(leader, deadline, receipt).await
+        let receipt = self.while_leader_is(leader, deadline, asked).await.map(|(receipt, _)| receipt);
+        self.delay_if_unreachable(leader, deadline, receipt).await
     }
 
     /// A log index at or above everything that completed before this call; `confirmed`: by a majority.
     /// [`TryError::Unknown`]: another try may succeed.
     pub(crate) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
-        let leader = self.known(deadline).await?;
-        let confirmed = match self.other(leader)? {
+        let leader = self.wait_for_leader(deadline).await?;
+        let confirmed = match self.remote_address(leader)? {
             None => Either::Left(self.replica.read_index(confirmed)),
             Some(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::Confirm };
                 Either::Right(self.read_index_at(to, confirmed, deadline))
             }
         };
-        let index = self.while_it_leads(leader, deadline, confirmed).await;
-        match self.after_election(leader, deadline, index).await {
+        let index = self.while_leader_is(leader, deadline, confirmed).await;
+        match self.delay_if_unreachable(leader, deadline, index).await {
             Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
             Err(_) => Err(TryError::Unknown),
             index => index,
@@ -181,14 +181,14 @@ impl<P: Proposer> LeaderPath<P> {
     /// The bytes that the disks of a majority have space for. `None`: this node leads, or the leader does not answer.
     pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
-        let address = self.other(leader).ok()??;
+        let address = self.remote_address(leader).ok()??;
         let to = Destination { address, node: Some(leader), lane: ConnectionKind::Small };
         let deadline = deadline.min(Instant::now() + WRITABLE_TIME);
         self.links.ask(to, GetWritable {}, Bytes::new(), deadline).await.ok().map(|(bytes, _)| bytes)
     }
 
     /// The leader, as soon as one is known.
-    async fn known(&self, deadline: Instant) -> Result<NodeId, TryError> {
+    async fn wait_for_leader(&self, deadline: Instant) -> Result<NodeId, TryError> {
         let mut leader = self.replica.leader();
         let known = timeout_at(deadline.into(), leader.wait_for(Option::is_some)).await;
         let known = known.ok().and_then(|known| *known.ok()?);
@@ -196,7 +196,7 @@ impl<P: Proposer> LeaderPath<P> {
     }
 
     /// The address of another node; `None`: it is this one.
-    fn other(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
+    fn remote_address(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
         if node == self.own {
             Ok(None)
         } else {
@@ -204,7 +204,7 @@ impl<P: Proposer> LeaderPath<P> {
         }
     }
 
-    async fn while_it_leads<T>(
+    async fn while_leader_is<T>(
         &self,
         leader: NodeId,
         deadline: Instant,
@@ -212,13 +212,13 @@ impl<P: Proposer> LeaderPath<P> {
     ) -> Result<T, TryError> {
         tokio::select! {
             result = timeout_at(deadline.into(), result) => result.unwrap_or(Err(TryError::Unknown)),
-            () = self.is_replaced(leader) => Err(TryError::Unknown),
+            () = self.until_replaced(leader) => Err(TryError::Unknown),
         }
     }
 
     /// If the leader was unreachable, hold the failure back until another node leads. The client then tries again at
     /// once, instead of after one of its growing pauses.
-    async fn after_election<T>(
+    async fn delay_if_unreachable<T>(
         &self,
         leader: NodeId,
         deadline: Instant,
@@ -227,13 +227,13 @@ impl<P: Proposer> LeaderPath<P> {
         if matches!(result, Err(TryError::Unavailable(Unavailable::Unreachable))) {
             // The client must still learn that nothing was proposed, and have time for another node.
             let time = ELECTION_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
-            let _ = timeout(time, self.is_replaced(leader)).await;
+            let _ = timeout(time, self.until_replaced(leader)).await;
         }
         result
     }
 
     /// Resolves when another node is known to lead.
-    async fn is_replaced(&self, node: NodeId) {
+    async fn until_replaced(&self, node: NodeId) {
         let mut leader = self.replica.leader();
         if leader.wait_for(|known| known.is_some_and(|known| known != node)).await.is_err() {
             pending().await

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 /// The replica of this process. Its node id is 9.
 #[derive(Clone)]
-struct Here {
+struct ScriptedReplica {
     leader: Arc<watch::Sender<Option<NodeId>>>,
     members: BTreeMap<NodeId, SocketAddr>,
     result: Result<Outcome, TryError>,
@@ -18,7 +18,7 @@ struct Here {
 
 const OWN: NodeId = 9;
 
-impl Proposer for Here {
+impl Proposer for ScriptedReplica {
     async fn propose(&self, _: fs::Request, _: Bytes, _: Option<ClusterTime>) -> Result<Outcome, TryError> {
         self.result.clone()
     }
@@ -33,9 +33,9 @@ impl Proposer for Here {
     }
 }
 
-fn here(leader: Option<NodeId>, members: &[(NodeId, SocketAddr)]) -> Here {
+fn scripted_replica(leader: Option<NodeId>, members: &[(NodeId, SocketAddr)]) -> ScriptedReplica {
     let result = Err(TryError::NotLeader { leader: None });
-    Here { leader: Arc::new(watch::Sender::new(leader)), members: members.iter().copied().collect(), result }
+    ScriptedReplica { leader: Arc::new(watch::Sender::new(leader)), members: members.iter().copied().collect(), result }
 }
 
 fn request() -> fs::Request {
@@ -44,8 +44,8 @@ fn request() -> fs::Request {
     fs::Request { session, sequence, first_outstanding, ..fs::Request::sessionless(command) }
 }
 
-async fn propose(replica: &Here, time: Duration) -> Result<Outcome, TryError> {
-    let path = LeaderPath::new(identity(OWN), replica.clone());
+async fn propose(replica: &ScriptedReplica, time: Duration) -> Result<Outcome, TryError> {
+    let path = LeaderClient::new(identity(OWN), replica.clone());
     path.propose(request(), Bytes::from_static(b"four"), None, Instant::now() + time, pending()).await
 }
 
@@ -57,7 +57,7 @@ async fn the_leader_gets_the_request_as_it_is_and_its_response_comes_back() {
     let elsewhere = TryError::NotLeader { leader: Some((2, ([127, 0, 0, 1], 1).into())) };
     let acts = [Response::Outcome(Ok(Reply::Done)), elsewhere.clone().into(), TryError::Unknown.into()];
     let (address, leader, _guard) = Scripted::start(1, acts.map(Act::Respond)).await;
-    let replica = here(Some(1), &[(1, address)]);
+    let replica = scripted_replica(Some(1), &[(1, address)]);
     assert_eq!(propose(&replica, LONG).await, Ok(Ok(Reply::Done)));
     assert_eq!(propose(&replica, LONG).await, Err(elsewhere));
     assert_eq!(propose(&replica, LONG).await, Err(TryError::Unknown));
@@ -69,9 +69,9 @@ async fn the_leader_gets_the_request_as_it_is_and_its_response_comes_back() {
 
 #[tokio::test]
 async fn without_a_leader_the_request_waits_and_then_nothing_was_proposed() {
-    assert_eq!(propose(&here(None, &[]), SHORT).await, Err(TryError::NoMajority));
+    assert_eq!(propose(&scripted_replica(None, &[]), SHORT).await, Err(TryError::NoMajority));
     let (address, _leader, _guard) = Scripted::start(1, [Act::Respond(Response::Outcome(Ok(Reply::Done)))]).await;
-    let replica = here(None, &[(1, address)]);
+    let replica = scripted_replica(None, &[(1, address)]);
     let proposed = tokio::spawn({
         let replica = replica.clone();
         async move { propose(&replica, LONG).await }
@@ -84,23 +84,23 @@ async fn without_a_leader_the_request_waits_and_then_nothing_was_proposed() {
 #[tokio::test]
 async fn a_request_that_did_not_arrive_changed_nothing_and_the_outcome_of_others_is_unknown() {
     let (nobody, _reserved) = nobody();
-    assert_eq!(propose(&here(Some(1), &[(1, nobody)]), SHORT).await, Err(Unavailable::Unreachable.into()));
+    assert_eq!(propose(&scripted_replica(Some(1), &[(1, nobody)]), SHORT).await, Err(Unavailable::Unreachable.into()));
     let (other, _node, _guard) = Scripted::start(5, []).await;
     assert_eq!(
-        propose(&here(Some(1), &[(1, other)]), SHORT).await,
+        propose(&scripted_replica(Some(1), &[(1, other)]), SHORT).await,
         Err(Unavailable::Unreachable.into()),
         "another node answers"
     );
     let (silent, _leader, _guard) = Scripted::start(1, [Act::Hang]).await;
-    assert_eq!(propose(&here(Some(1), &[(1, silent)]), SHORT).await, Err(TryError::Unknown));
+    assert_eq!(propose(&scripted_replica(Some(1), &[(1, silent)]), SHORT).await, Err(TryError::Unknown));
     let (dying, _leader, _guard) = Scripted::start(1, [Act::Die]).await;
-    assert_eq!(propose(&here(Some(1), &[(1, dying)]), LONG).await, Err(TryError::Unknown));
+    assert_eq!(propose(&scripted_replica(Some(1), &[(1, dying)]), LONG).await, Err(TryError::Unknown));
 }
 
 #[tokio::test]
 async fn a_paused_leader_is_left_as_soon_as_another_one_leads() {
     let (paused, leader, _guard) = Scripted::start(1, [Act::Hang]).await;
-    let replica = here(Some(1), &[(1, paused)]);
+    let replica = scripted_replica(Some(1), &[(1, paused)]);
     let proposed = tokio::spawn({
         let replica = replica.clone();
         async move { propose(&replica, 1000 * LONG).await }
@@ -114,7 +114,7 @@ async fn a_paused_leader_is_left_as_soon_as_another_one_leads() {
 #[tokio::test]
 async fn the_failure_of_an_unreachable_leader_waits_for_its_successor() {
     let (nobody, _reserved) = nobody();
-    let replica = here(Some(1), &[(1, nobody)]);
+    let replica = scripted_replica(Some(1), &[(1, nobody)]);
     let mut proposed = pin!(propose(&replica, LONG));
     tokio::select! {
         biased;
@@ -129,8 +129,8 @@ async fn the_failure_of_an_unreachable_leader_waits_for_its_successor() {
 async fn a_node_that_is_cut_off_says_whether_it_may_have_proposed_the_command() {
     let (silent, leader, _guard) = Scripted::start(1, [Act::Hang]).await;
     let cases = [
-        (here(None, &[]), None, TryError::NoMajority),
-        (here(Some(1), &[(1, silent)]), Some(leader), TryError::Unknown),
+        (scripted_replica(None, &[]), None, TryError::NoMajority),
+        (scripted_replica(Some(1), &[(1, silent)]), Some(leader), TryError::Unknown),
     ];
     for (replica, received_by, expected) in cases {
         let cut_off = async {
@@ -139,7 +139,7 @@ async fn a_node_that_is_cut_off_says_whether_it_may_have_proposed_the_command() 
                 None => sleep(SHORT).await,
             }
         };
-        let path = LeaderPath::new(identity(OWN), replica);
+        let path = LeaderClient::new(identity(OWN), replica);
         let body = Bytes::from_static(b"four");
         assert_eq!(path.propose(request(), body, None, Instant::now() + 1000 * LONG, cut_off).await, Err(expected));
     }
@@ -147,7 +147,7 @@ async fn a_node_that_is_cut_off_says_whether_it_may_have_proposed_the_command() 
 
 #[tokio::test]
 async fn the_replica_of_this_process_is_asked_without_a_connection() {
-    let mut replica = here(Some(OWN), &[]);
+    let mut replica = scripted_replica(Some(OWN), &[]);
     for result in [Ok(Ok(Reply::Done)), Err(TryError::Unknown), Err(TryError::Stopped { why: "disk".into() })] {
         replica.result = result.clone();
         assert_eq!(propose(&replica, LONG).await, result);
@@ -158,7 +158,7 @@ async fn the_replica_of_this_process_is_asked_without_a_connection() {
 async fn a_follower_reads_at_the_index_that_the_leader_confirms() {
     let acts = [TryError::NotLeader { leader: None }.into(), Response::Index(LogIndex(77))];
     let (address, leader, _guard) = Scripted::start(1, acts.map(Act::Respond)).await;
-    let path = LeaderPath::new(identity(OWN), here(Some(1), &[(1, address)]));
+    let path = LeaderClient::new(identity(OWN), scripted_replica(Some(1), &[(1, address)]));
     assert_eq!(path.read_index(false, Instant::now() + LONG).await, Err(TryError::Unknown));
     assert_eq!(path.read_index(false, Instant::now() + LONG).await, Ok(LogIndex(77)));
     assert!(leader.received.lock().iter().all(|(request, _)| matches!(request, Request::ReadIndex(_))));

@@ -9,18 +9,18 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-const CENSUS_TIME: Duration = Duration::from_secs(2);
+const POLL_TIME: Duration = Duration::from_secs(2);
 
 type Reports = BTreeMap<SessionId, Vec<Ino>>;
 
 /// Until when reports are wanted, and those that have arrived.
 #[derive(Default)]
-pub(crate) struct Census(Mutex<Option<(Instant, Reports)>>);
+pub(crate) struct OpenFilesPoll(Mutex<Option<(Instant, Reports)>>);
 
-impl Census {
+impl OpenFilesPoll {
     /// Collect the reports of the mounts. Calls that overlap share them.
     pub(crate) async fn take(&self) -> Reports {
-        let end = Instant::now() + CENSUS_TIME;
+        let end = Instant::now() + POLL_TIME;
         {
             let mut census = self.0.lock();
             let running = census.take().filter(|(end, _)| Instant::now() < *end);

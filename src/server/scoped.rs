@@ -14,7 +14,7 @@
 //! * A session belongs to the key that has opened it. Its label shows which one, so all nodes know.
 //! * A deleted file that is still open has no place in the tree. The node remembers which files a key has used, and
 //!   which content it has seen. Cost: the mount loses such a file when it changes to another node.
-//! * A key reads and ends only the views that it has kept. Limited keys together get half of the views, so that they
+//! * A key reads and ends only the views that it has kept. ScopedServer keys together get half of the views, so that they
 //!   cannot prevent the backup of the whole tree.
 
 use super::requests::{Server, respond};
@@ -39,7 +39,7 @@ const USED_MAX: usize = 65_536;
 
 /// Cloning is cheap.
 #[derive(Clone)]
-pub struct Limited {
+pub struct ScopedServer {
     server: Server,
     /// By key: the version of a file's content that was last seen with it.
     used: Arc<Cache<(u64, Ino), LogIndex>>,
@@ -47,20 +47,20 @@ pub struct Limited {
     views: Arc<Mutex<Vec<(u64, LogIndex)>>>,
 }
 
-impl Limited {
-    pub fn new(server: Server) -> Limited {
-        Limited { server, used: Arc::new(Cache::new(USED_MAX)), views: Arc::default() }
+impl ScopedServer {
+    pub fn new(server: Server) -> ScopedServer {
+        ScopedServer { server, used: Arc::new(Cache::new(USED_MAX)), views: Arc::default() }
     }
 
     /// Answer one message, within the time that it allows. `key` identifies the key with this limit.
     #[inline(never)]
     pub fn handle(&self, key: u64, limit: Arc<Limit>, message: Message) -> BoxFuture<'static, Message> {
-        let limited = self.clone();
+        let scoped = self.clone();
         async move {
             let answered = match Server::decode(&message) {
                 Ok(request) => {
                     let (request, holder) = request.without_holder();
-                    Scope { limited: &limited, limit: &limit, key, holder }.answer(request, message.body).await
+                    Scope { scoped: &scoped, limit: &limit, key, holder }.answer(request, message.body).await
                 }
                 Err(refused) => return refused,
             };
@@ -75,7 +75,7 @@ impl Limited {
 
 /// What one client may see and do.
 struct Scope<'a> {
-    limited: &'a Limited,
+    scoped: &'a ScopedServer,
     limit: &'a Limit,
     key: u64,
     /// A false one only gives this client old answers.
@@ -84,7 +84,7 @@ struct Scope<'a> {
 
 impl Scope<'_> {
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
-        let server = &self.limited.server;
+        let server = &self.scoped.server;
         let (request, heard) = request.without_time();
         let response = match request {
             Request::Submit(Submit { request, wait_ms }) => {
@@ -106,10 +106,10 @@ impl Scope<'_> {
                 respond::<GetOrphans>(Ok(Vec::new()))
             }
             Request::GetStatus(_) if !self.sees_all() => {
-                respond::<GetStatus>(Ok(Box::new(outline((server.inner.status)()))))
+                respond::<GetStatus>(Ok(Box::new(redacted_status((server.inner.status)()))))
             }
             Request::GetRoster(_) if !self.sees_all() => {
-                return Ok(server.respond_with_roster(addresses(server.inner.replica.roster())).await);
+                return Ok(server.respond_with_roster(redacted_roster(server.inner.replica.roster())).await);
             }
             Request::ReportOpenFiles(report) if !self.owns(&server.inner.replica.state(), report.session) => {
                 respond::<ReportOpenFiles>(Ok(()))
@@ -187,7 +187,7 @@ impl Scope<'_> {
     // --- files that were deleted
 
     fn has_used(&self, ino: Ino, version: LogIndex) -> bool {
-        self.limited.used.get(&(self.key, ino)).is_some_and(|seen| seen >= version)
+        self.scoped.used.get(&(self.key, ino)).is_some_and(|seen| seen >= version)
     }
 
     /// The client has seen or written this content. Once a file is deleted, only those who have it open can change it.
@@ -196,8 +196,8 @@ impl Scope<'_> {
         let (key, seen) = ((self.key, *ino), if *nlink == 0 { DELETED } else { *version });
         // Replies may come in another order than the changes were made.
         let is_older = |before: LogIndex| before != DELETED && before > seen;
-        if !self.limited.used.get(&key).is_some_and(is_older) {
-            self.limited.used.insert(key, seen);
+        if !self.scoped.used.get(&key).is_some_and(is_older) {
+            self.scoped.used.insert(key, seen);
         }
     }
 
@@ -218,7 +218,7 @@ impl Scope<'_> {
                 Err(_) => self.blocks_root(state),
             }
         };
-        let answer = self.limited.server.look(freshness, until, blocks, answer).await?;
+        let answer = self.scoped.server.with_state(freshness, until, blocks, answer).await?;
         if let Ok(Answer::Attributes(attributes)) = &answer
             && attributes.ino.snapshot().is_none()
         {
@@ -246,7 +246,7 @@ impl Scope<'_> {
             Err(error) => return refused(Err(error)),
         }
         let (response, body) =
-            self.limited.server.answer(None, Request::from(read).with_holder(self.holder), Bytes::new()).await;
+            self.scoped.server.answer(None, Request::from(read).with_holder(self.holder), Bytes::new()).await;
         match self.query(&attributes, Freshness::Nearest, Instant::now()).await {
             Ok(Ok(_)) => (response, body),
             _ => refused(Ok(Err(Refusal::NoSuchInode))),
@@ -256,7 +256,7 @@ impl Scope<'_> {
     // --- backups
 
     async fn keep_view(&self, keep: KeepView) -> Response {
-        let Limited { server, views, .. } = self.limited;
+        let ScopedServer { server, views, .. } = self.scoped;
         let response = server.keep_view(keep, self.limit.path.clone().into()).await;
         let Response::View(Some(at)) = response else { return response };
         let (mut kept, all) = (views.lock(), server.inner.replica.views());
@@ -270,17 +270,17 @@ impl Scope<'_> {
     }
 
     fn end_view(&self, at: LogIndex) -> Option<LogIndex> {
-        let mut kept = self.limited.views.lock();
+        let mut kept = self.scoped.views.lock();
         let own = kept.iter().position(|view| *view == (self.key, at))?;
         kept.swap_remove(own);
-        self.limited.server.inner.replica.views().end(at);
+        self.scoped.server.inner.replica.views().end(at);
         Some(at)
     }
 
     fn query_view(&self, at: LogIndex, query: &Query) -> Result<Answer, Refusal> {
-        let is_own = self.limited.views.lock().contains(&(self.key, at));
+        let is_own = self.scoped.views.lock().contains(&(self.key, at));
         let state =
-            is_own.then(|| self.limited.server.inner.replica.views().get(at)).flatten().ok_or(Refusal::SessionEnded)?;
+            is_own.then(|| self.scoped.server.inner.replica.views().get(at)).flatten().ok_or(Refusal::SessionEnded)?;
         compute(|| state.subtree(&self.limit.path, &|_, _| false)?.answer(query).value)
     }
 
@@ -293,7 +293,7 @@ impl Scope<'_> {
         heard: Option<fs::ClusterTime>,
         until: Instant,
     ) -> Tried<Reply> {
-        let server = &self.limited.server;
+        let server = &self.scoped.server;
         if self.limit.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
         }
@@ -314,7 +314,7 @@ impl Scope<'_> {
     }
 
     async fn owns_session(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
-        let replica = &self.limited.server.inner.replica;
+        let replica = &self.scoped.server.inner.replica;
         // A session has the number of the entry that has opened it.
         let is_known = replica.wait_applied(LogIndex(session.0), until).await;
         if is_known { Ok(self.owns(&replica.state(), session)) } else { Err(Unavailable::Lagging.into()) }
@@ -322,7 +322,7 @@ impl Scope<'_> {
 
     /// The state machine grants only what lies within the root, and lets queued changes use nothing else.
     async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::Receipt>> {
-        let (server, until) = (&self.limited.server, deadline(flush.wait_ms));
+        let (server, until) = (&self.scoped.server, deadline(flush.wait_ms));
         if self.limit.read_only {
             return Ok(Err(Refusal::ReadOnly));
         }
@@ -335,12 +335,12 @@ impl Scope<'_> {
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => {
-                    grant.within = Some(server.look(Freshness::Linearizable, until, |_| Vec::new(), root).await?)
+                    grant.within = Some(server.with_state(Freshness::Linearizable, until, |_| Vec::new(), root).await?)
                 }
                 // The client may delete a file before it has asked for it. This version counts only within its root.
                 QueuedStep::Changes(changes) => {
                     let made = changes.iter().filter_map(|change| change.made);
-                    made.for_each(|ino| self.limited.used.insert((self.key, ino), LogIndex(0)));
+                    made.for_each(|ino| self.scoped.used.insert((self.key, ino), LogIndex(0)));
                 }
                 QueuedStep::Return => {}
             }
@@ -356,13 +356,13 @@ impl Scope<'_> {
             let lacks_root = needs_root && state.subtree(&self.limit.path, &orphans).is_err();
             if lacks_root { self.blocks_root(state) } else { Vec::new() }
         };
-        self.limited.server.look(Freshness::Linearizable, until, blocks, admit).await
+        self.scoped.server.with_state(Freshness::Linearizable, until, blocks, admit).await
     }
 
     /// Attributes in a reply as the client may see them.
     async fn shown(&self, attributes: Attributes, until: Instant) -> Attributes {
         self.remember(&attributes);
-        let replica = &self.limited.server.inner.replica;
+        let replica = &self.scoped.server.inner.replica;
         // The reply comes from the leader, and this node may not have the new names yet.
         if attributes.kind != FileKind::Directory && attributes.nlink > 1 {
             replica.wait_applied(attributes.change, until).await;
@@ -391,7 +391,7 @@ impl Scope<'_> {
 }
 
 /// What a client needs to know of a node: not how much it stores, and where.
-fn outline(status: NodeStatus) -> NodeStatus {
+fn redacted_status(status: NodeStatus) -> NodeStatus {
     let NodeStatus { cluster, node, address, version, replica, .. } = status;
     let ReplicaStatus { role, term, leader, free_bytes, storage_full, .. } = replica;
     let replica = ReplicaStatus { role, term, leader, free_bytes, storage_full, ..ReplicaStatus::default() };
@@ -400,7 +400,7 @@ fn outline(status: NodeStatus) -> NodeStatus {
 }
 
 /// The addresses of the nodes, which a client needs when its node fails, and which of them respond.
-fn addresses(roster: Roster) -> Roster {
+fn redacted_roster(roster: Roster) -> Roster {
     let entry = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, ..entry };
     let nodes = roster.nodes.into_iter().map(|(node, known)| (node, entry(known))).collect();
     Roster { nodes, ..roster }
