@@ -27,7 +27,7 @@ mod session;
 mod transaction;
 
 pub use behind::{Programs, WriteBehind, WriteBehindStatus};
-pub use client::cache::{Delay, Held, OnDrop, Validity};
+pub use client::cache::{Delay, CacheGuard, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
 pub use client::{Client, NoAddress};
@@ -35,7 +35,7 @@ pub use keelfs_base::uptime::since_boot;
 pub use keelfs_protocol::{Capacity, Events, Failure, Freshness, Gap, Head, NodeStatus};
 pub use transaction::{InUse, Sender};
 
-use behind::Behind;
+use behind::WriteBehindClient;
 use bytes::{Bytes, BytesMut};
 use client::Answered;
 use client::cache::Cache;
@@ -49,7 +49,7 @@ use keelfs_fs::{
 };
 use keelfs_protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedQuery};
 use session::lock_waits::{LockWaiter, LockWaits};
-use session::shared::Shared;
+use session::shared::ProxyParts;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -60,8 +60,8 @@ const CLOSE_TIME: Duration = Duration::from_secs(5);
 /// The file system, for one front end. Clones share the session.
 #[derive(Clone)]
 pub struct Proxy {
-    shared: Arc<Shared>,
-    behind: Arc<OnceLock<Arc<Behind>>>,
+    shared: Arc<ProxyParts>,
+    behind: Arc<OnceLock<Arc<WriteBehindClient>>>,
     lock_waits: LockWaits,
 }
 
@@ -87,7 +87,7 @@ impl Client {
 
 impl Proxy {
     fn new(client: &Client, label: &str) -> Proxy {
-        let shared = Arc::new(Shared::new(client.for_session(), label));
+        let shared = Arc::new(ProxyParts::new(client.for_session(), label));
         tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
         Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
     }
@@ -261,7 +261,7 @@ impl Proxy {
 
     fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
-            match self.query_to_keep(&query, u32::MAX, deadline).await {
+            match self.leased_query(&query, u32::MAX, deadline).await {
                 Some(answer) => Ok(answer?),
                 None => self.shared.client.query(&query, Freshness::Linearizable, deadline).await,
             }
@@ -269,7 +269,7 @@ impl Proxy {
     }
 
     /// `None`: there is no lease, or its node has not answered.
-    async fn query_to_keep(
+    async fn leased_query(
         &self,
         query: &Query,
         wait_ms_max: u32,
@@ -280,7 +280,7 @@ impl Proxy {
             return Some(answer);
         }
         let (fill, ask) =
-            (cache.ask()?, |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) });
+            (cache.begin_fill()?, |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) });
         let (leased, _) = self.shared.client.ask_at(fill.node, ask, deadline).await?;
         cache.keep(fill, query, &leased);
         Some(leased.answer)
@@ -290,7 +290,7 @@ impl Proxy {
     #[inline(never)]
     pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
         let wait_ms = RECALL_TIME_MIN.as_millis() as u32 - 1;
-        Box::pin(async move { self.query_to_keep(&query, wait_ms, deadline).await?.ok() })
+        Box::pin(async move { self.leased_query(&query, wait_ms, deadline).await?.ok() })
     }
 
     /// The same, after a majority has confirmed that the answer is the newest one.
@@ -300,12 +300,12 @@ impl Proxy {
 
     /// Hold off `on_drop` of [`Proxy::enable_cache`], to pass on answers that it will take back. `None`: no answers
     /// are kept.
-    pub fn hold_cache(&self) -> Option<Held<'_>> {
+    pub fn hold_cache(&self) -> Option<CacheGuard<'_>> {
         Some(self.shared.cache.get()?.hold())
     }
 
     /// As [`Proxy::hold_cache`], to pass on the attributes of an inode that may be borrowed.
-    pub fn hold_attributes(&self, ino: Ino) -> Option<Held<'_>> {
+    pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         match self.behind.get() {
             Some(behind) => behind.hold_attributes(ino),
             None => self.hold_cache(),
@@ -371,7 +371,7 @@ impl Proxy {
         Box::pin(async move {
             if freshness == Freshness::Linearizable
                 && let Some(cache) = self.shared.cache.get()
-                && let Some(read) = self.shared.client.read_kept(cache, range, needs, deadline).await
+                && let Some(read) = self.shared.client.read_with_lease(cache, range, needs, deadline).await
             {
                 return Ok(read?);
             }
@@ -427,7 +427,7 @@ impl Proxy {
     /// The session that is open now; 0: none.
     pub fn live_session(&self) -> SessionId {
         match self.shared.current.state() {
-            session::current::State::Live(session) => session.id,
+            session::current::SessionState::Live(session) => session.id,
             _ => SessionId(0),
         }
     }
@@ -497,8 +497,8 @@ impl Proxy {
         }
         let Some(session) = self.shared.current.close() else { return };
         let deadline = Instant::now() + CLOSE_TIME;
-        let Some(ticket) = session.begin(deadline).await else { return };
-        let request = ticket.request(Credentials::default(), Command::CloseSession);
+        let Some(guard) = session.begin(deadline).await else { return };
+        let request = guard.request(Credentials::default(), Command::CloseSession);
         if self.shared.client.submit(&request, &Bytes::new(), deadline).await.is_err() {
             tracing::warn!("could not end session {} in time: it expires", session.id.0);
         }
@@ -512,10 +512,14 @@ impl Proxy {
         self.enable_cache(bytes_max, on_drop);
     }
 
-    pub fn hold_answers(&self) -> Option<Held<'_>> {
+    pub fn hold_answers(&self) -> Option<CacheGuard<'_>> {
         self.hold_cache()
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use CacheGuard as Held;
 
 #[cfg(test)]
 mod tests;

@@ -29,10 +29,10 @@ struct Burst {
     /// A program had to wait in spite of any grant, or another client because of one.
     is_spoiled: bool,
     /// Of the previous burst at this inode, if that has paid.
-    lesson: Option<Lesson>,
+    previous: Option<PreviousBurst>,
 }
 
-struct Lesson {
+struct PreviousBurst {
     used: Vec<Ino>,
     /// What the burst before that has used too. The file of a visitor's session is not among these.
     used_twice: Vec<Ino>,
@@ -50,21 +50,21 @@ impl Bursts {
         if let Some(ended) = self.current.take().filter(Burst::has_paid) {
             self.paid.insert(ended.first, ended);
         }
-        let previous = self.paid.remove(&first).filter(|burst| now < burst.end + REMEMBERED_TIME);
+        let earlier = self.paid.remove(&first).filter(|burst| now < burst.end + REMEMBERED_TIME);
         self.current = Some(Burst {
             first,
             end: now + BURST_TIME,
             used: Vec::new(),
             quick_changes: 0,
             is_spoiled: false,
-            lesson: previous.map(Burst::into_lesson),
+            previous: earlier.map(Burst::into_previous),
         });
     }
 
     /// The inodes that the current burst will probably use. `None`: no burst lasts that will probably pay.
     pub fn expected(&self, now: Instant) -> Option<&[Ino]> {
         let burst = self.current.as_ref().filter(|burst| now < burst.end && !burst.is_spoiled)?;
-        Some(&burst.lesson.as_ref()?.used_twice)
+        Some(&burst.previous.as_ref()?.used_twice)
     }
 
     pub fn note_used(&mut self, ino: Ino, now: Instant) {
@@ -107,9 +107,9 @@ impl Burst {
         self.quick_changes >= QUICK_CHANGES && !self.is_spoiled
     }
 
-    fn into_lesson(self) -> Lesson {
-        let mut used_twice = self.lesson.map(|before| before.used).unwrap_or_default();
+    fn into_previous(self) -> PreviousBurst {
+        let mut used_twice = self.previous.map(|before| before.used).unwrap_or_default();
         used_twice.retain(|ino| self.used.contains(ino));
-        Lesson { used: self.used, used_twice }
+        PreviousBurst { used: self.used, used_twice }
     }
 }

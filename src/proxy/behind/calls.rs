@@ -2,7 +2,7 @@
 
 use super::holder::Holder;
 use super::programs::Programs;
-use crate::session::shared::Shared;
+use crate::session::shared::ProxyParts;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::telemetry::repeated::Repeated;
@@ -36,8 +36,8 @@ pub struct WriteBehindStatus {
     pub synchronous: Vec<(&'static str, u64)>,
 }
 
-pub(crate) struct Behind {
-    pub(super) shared: Arc<Shared>,
+pub(crate) struct WriteBehindClient {
+    pub(super) shared: Arc<ProxyParts>,
     pub(super) options: WriteBehind,
     pub(super) holder: Mutex<Holder>,
     /// Unset: all callers count as one program.
@@ -53,11 +53,11 @@ pub(crate) struct Behind {
     pub(super) warnings: Repeated,
 }
 
-pub(super) type Asked<'a> = BoxFuture<'a, Result<Answer, Failure>>;
+pub(super) type PendingAnswer<'a> = BoxFuture<'a, Result<Answer, Failure>>;
 
-impl Behind {
-    pub fn new(shared: Arc<Shared>, options: WriteBehind) -> Behind {
-        Behind {
+impl WriteBehindClient {
+    pub fn new(shared: Arc<ProxyParts>, options: WriteBehind) -> WriteBehindClient {
+        WriteBehindClient {
             shared,
             options,
             holder: Mutex::default(),

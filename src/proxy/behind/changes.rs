@@ -5,7 +5,7 @@
 //! * The shadow executes a command, and the queue gets it, under one lock. So both have the same order.
 //! * A command that is not queued is sent only after the cluster has confirmed all earlier changes.
 
-use super::calls::{Asked, Behind};
+use super::calls::{PendingAnswer, WriteBehindClient};
 use super::holder::Holder;
 use super::policy::Reason;
 use super::queue::Altered;
@@ -27,7 +27,7 @@ use std::time::Instant;
 const LISTINGS_AHEAD_MAX: usize = 64;
 
 /// What a command needs next.
-enum Next {
+enum NextStep {
     Done(Result<Reply, Refusal>),
     LookUp(Location),
     LookAhead(Forecast),
@@ -44,17 +44,17 @@ struct Preparation {
     has_looked_ahead: bool,
 }
 
-type Prefetched<'a> = BoxFuture<'a, Option<Answer>>;
+type PendingPrefetch<'a> = BoxFuture<'a, Option<Answer>>;
 
-impl Behind {
+impl WriteBehindClient {
     /// Execute a command in the shadow. `None`: the caller must send it, and all earlier changes are durable.
     pub async fn queue<'a>(
         &self,
         within: Option<SessionId>,
         credentials: Credentials,
         (command, body): (&Command, &Bytes),
-        look_up: impl Fn(Query) -> Asked<'a>,
-        prefetch: impl Fn(Query) -> Prefetched<'a>,
+        look_up: impl Fn(Query) -> PendingAnswer<'a>,
+        prefetch: impl Fn(Query) -> PendingPrefetch<'a>,
         deadline: Instant,
     ) -> Result<Option<Reply>, Failure> {
         check_body(command, body)?;
@@ -65,7 +65,7 @@ impl Behind {
         }
         if is_about_locks(command) {
             let session = self.shared.current.session(deadline).await?;
-            session.pass_unknown(deadline).await.ok_or(Failure::NoMajority)?;
+            session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
         // Waiters exist only in the cluster.
         let mut at_once = command.clone();
@@ -81,20 +81,20 @@ impl Behind {
         let reason = loop {
             let next = |holder: &mut Holder| {
                 if needs_admission && holder.lost != admitted {
-                    return Some(Next::Admit);
+                    return Some(NextStep::Admit);
                 }
                 self.try_queue(holder, within, credentials, (&at_once, body), &mut preparation)
             };
             match self.until(deadline, next).await? {
-                Next::Admit => admitted = self.admit_caller().await?,
-                Next::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
-                Next::Done(outcome) => return Ok(Some(outcome?)),
-                Next::Synchronous(reason) => break reason,
-                Next::LookAhead(forecast) => {
+                NextStep::Admit => admitted = self.admit_caller().await?,
+                NextStep::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
+                NextStep::Done(outcome) => return Ok(Some(outcome?)),
+                NextStep::Synchronous(reason) => break reason,
+                NextStep::LookAhead(forecast) => {
                     self.look_ahead(forecast, &prefetch).await;
                     preparation.has_looked_ahead = true;
                 }
-                Next::LookUp(at) => match look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await {
+                NextStep::LookUp(at) => match look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await {
                     Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => {
                         break Reason::Command;
                     }
@@ -114,7 +114,7 @@ impl Behind {
 
     /// List the trees that a walk reaches next, so that the next grant has their inodes. The program finds these
     /// listings in memory later. This stops at a directory that others use.
-    async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> Prefetched<'a>) {
+    async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
         let Forecast { entered: mut predicted, mut trees, inodes_max } = forecast;
         for _ in 0..LISTINGS_AHEAD_MAX {
             let Some(directory) = trees.pop() else { break };
@@ -146,9 +146,9 @@ impl Behind {
         credentials: Credentials,
         (command, body): (&Command, &Bytes),
         Preparation { found, has_looked_ahead }: &mut Preparation,
-    ) -> Option<Next> {
+    ) -> Option<NextStep> {
         if holder.is_closing || caller::is_gone() {
-            return Some(Next::Synchronous(Reason::Command));
+            return Some(NextStep::Synchronous(Reason::Command));
         }
         let mut shadow = &self.empty;
         if let Some(delegation) = &holder.delegation {
@@ -157,13 +157,13 @@ impl Behind {
             }
             shadow = &delegation.shadow;
             if within.is_some_and(|session| session != shadow.session()) {
-                return Some(Next::Synchronous(Reason::Command));
+                return Some(NextStep::Synchronous(Reason::Command));
             }
         }
         let is_mapped = |ino| (self.options.needs_versions)(ino);
         let (mut inodes, names) = match shadow.plan(command) {
-            Plan::Never => return Some(Next::Synchronous(Reason::Command)),
-            _ if command.changed_content().is_some_and(is_mapped) => return Some(Next::Synchronous(Reason::Mapped)),
+            Plan::Never => return Some(NextStep::Synchronous(Reason::Command)),
+            _ if command.changed_content().is_some_and(is_mapped) => return Some(NextStep::Synchronous(Reason::Mapped)),
             Plan::Ready { file } => {
                 let now = Instant::now();
                 holder.policy.note_change(None, now);
@@ -171,7 +171,7 @@ impl Behind {
                     holder.walk.note_changed(ino, now);
                     holder.policy.bursts.note_used(ino, now);
                 }
-                return self.execute(holder, credentials, (command, body), file).map(Next::Done);
+                return self.execute(holder, credentials, (command, body), file).map(NextStep::Done);
             }
             Plan::Lacks { inodes, names } => (inodes, names),
         };
@@ -181,13 +181,13 @@ impl Behind {
         if !inodes.is_empty()
             && let Err(reason) = holder.policy.may_ask(&inodes, Instant::now())
         {
-            return Some(Next::Synchronous(reason));
+            return Some(NextStep::Synchronous(reason));
         }
         if let Some(unknown) = names.into_iter().find(|name| found.iter().all(|(at, _)| at != name)) {
-            return Some(Next::LookUp(unknown));
+            return Some(NextStep::LookUp(unknown));
         }
         if !*has_looked_ahead && let Some(forecast) = holder.walk.forecast(&inodes) {
-            return Some(Next::LookAhead(forecast));
+            return Some(NextStep::LookAhead(forecast));
         }
         holder.wanted.get_or_insert_default().extend(inodes);
         None

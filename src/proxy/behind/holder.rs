@@ -5,7 +5,7 @@
 
 use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
-use super::queue::{Load, Queue};
+use super::queue::{Payload, Queue};
 use super::walk::Walk;
 use crate::client::changes::Touch;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -55,7 +55,7 @@ pub struct Delegation {
 
 /// When a request was first sent.
 #[derive(Clone, Copy)]
-pub struct Sent {
+pub struct SendTime {
     pub at: Instant,
     pub since_boot: Duration,
 }
@@ -132,7 +132,7 @@ impl Holder {
     }
 
     /// The entries of the next request, with a grant or the return if one is due.
-    pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> (Vec<Queued>, Load) {
+    pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> (Vec<Queued>, Payload) {
         match &mut self.delegation {
             Some(delegation) if delegation.phase == Phase::ReturnQueued => {}
             Some(delegation) if delegation.is_due(now) || self.policy.is_idle(now) => {
@@ -146,7 +146,7 @@ impl Holder {
     }
 
     /// The entries of a request that need not wait for those in flight. `None` also if a grant or the return is due.
-    pub fn further_request(&mut self, now: Instant) -> Option<(Vec<Queued>, Load)> {
+    pub fn further_request(&mut self, now: Instant) -> Option<(Vec<Queued>, Payload)> {
         let delegation = self.delegation.as_ref()?;
         let is_steady = delegation.may_stream && !delegation.is_due(now) && self.wanted.is_none();
         if is_steady && self.queue.has_stream() { Some(self.queue.take()) } else { None }
@@ -178,7 +178,7 @@ impl Holder {
     }
 
     /// The cluster has applied these entries.
-    pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: Sent, now: Instant) {
+    pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: SendTime, now: Instant) {
         let recalled = receipt.recalled;
         match (receipt.delegation, &mut self.delegation) {
             (Some(id), held) => {

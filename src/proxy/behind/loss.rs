@@ -4,10 +4,10 @@
 //! trace. The client continues, but a program must not build on changes that nobody else will see. Only the front end
 //! can tell its programs apart.
 
-use super::calls::Behind;
+use super::calls::WriteBehindClient;
 use super::holder::Holder;
 use crate::client::caller;
-use crate::session::shared::Shared;
+use crate::session::shared::ProxyParts;
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Command, Credentials, SessionId};
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// How long one try to report a loss may take.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 
-impl Behind {
+impl WriteBehindClient {
     /// Fails if the caller may have lost changes. Returns the number of lost changes for which that was judged.
     pub(super) async fn admit_caller(&self) -> Result<usize, Failure> {
         let lost = self.holder.lock().lost;
@@ -60,7 +60,7 @@ impl Behind {
 }
 
 /// Tell the cluster what this session had queued, as long as the proxy exists.
-async fn report(proxy: Weak<Shared>, session: SessionId, changes: u32) {
+async fn report(proxy: Weak<ProxyParts>, session: SessionId, changes: u32) {
     while let Some(shared) = proxy.upgrade() {
         let deadline = Instant::now() + REPORT_TIME;
         let command = Command::ReportLoss { session, changes };

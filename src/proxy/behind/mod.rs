@@ -23,15 +23,15 @@ mod reads;
 mod sender;
 mod walk;
 
-pub(crate) use calls::Behind;
+pub(crate) use calls::WriteBehindClient;
 pub use calls::{WriteBehind, WriteBehindStatus};
 pub use programs::Programs;
 
-use crate::session::shared::Shared;
+use crate::session::shared::ProxyParts;
 use std::sync::Arc;
 
-pub(crate) fn start(shared: Arc<Shared>, options: WriteBehind) -> Arc<Behind> {
-    let behind = Arc::new(Behind::new(shared, options));
+pub(crate) fn start(shared: Arc<ProxyParts>, options: WriteBehind) -> Arc<WriteBehindClient> {
+    let behind = Arc::new(WriteBehindClient::new(shared, options));
     tokio::spawn(sender::run(Arc::downgrade(&behind)));
     behind
 }

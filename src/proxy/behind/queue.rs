@@ -28,7 +28,7 @@ const SLOW_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub struct Queue {
-    unsent: VecDeque<(Queued, Load)>,
+    unsent: VecDeque<(Queued, Payload)>,
     /// The numbers of the last entry, of the last one with changes, and of the last confirmed one.
     last: u64,
     pub last_change: u64,
@@ -65,7 +65,7 @@ impl Altered {
 
 /// What belongs to one entry, or to those of one request.
 #[derive(Default)]
-pub struct Load {
+pub struct Payload {
     pub bodies: Vec<Bytes>,
     pub touched: Vec<Touch>,
     changes: usize,
@@ -73,12 +73,12 @@ pub struct Load {
     header_bytes: usize,
 }
 
-impl Load {
+impl Payload {
     pub fn bytes(&self) -> usize {
         self.body_bytes + self.header_bytes
     }
 
-    fn add(&mut self, more: Load) {
+    fn add(&mut self, more: Payload) {
         self.bodies.extend(more.bodies);
         self.touched.extend(more.touched);
         self.changes += more.changes;
@@ -86,7 +86,7 @@ impl Load {
         self.header_bytes += more.header_bytes;
     }
 
-    fn fits(&self, more: &Load) -> bool {
+    fn fits(&self, more: &Payload) -> bool {
         self.body_bytes + more.body_bytes <= BODY_BYTES_MAX && self.header_bytes + more.header_bytes <= HEADER_BYTES_MAX
     }
 }
@@ -109,9 +109,9 @@ impl Queue {
     /// Whether the link is fast, and the next request has the data of a large file, but no grant or return.
     pub fn has_stream(&self) -> bool {
         self.rate >= STREAM_RATE_MIN
-            && self.unsent.front().is_some_and(|(_, load)| load.body_bytes >= BODY_BYTES_MAX / 2)
+            && self.unsent.front().is_some_and(|(_, payload)| payload.body_bytes >= BODY_BYTES_MAX / 2)
             && self.unsent.iter().all(|(entry, _)| matches!(entry.step, QueuedStep::Changes(_)))
-            && self.unsent.iter().map(|(_, load)| load.body_bytes).sum::<usize>() >= BODY_BYTES_MAX
+            && self.unsent.iter().map(|(_, payload)| payload.body_bytes).sum::<usize>() >= BODY_BYTES_MAX
     }
 
     /// Whether more than locks and closes is unconfirmed.
@@ -138,16 +138,16 @@ impl Queue {
     pub fn push(&mut self, step: QueuedStep) {
         self.last += 1;
         self.file = None;
-        self.unsent.push_back((Queued { number: self.last, step }, Load::default()));
+        self.unsent.push_back((Queued { number: self.last, step }, Payload::default()));
     }
 
     pub fn push_change(&mut self, change: Change, body: Bytes, altered: Option<Altered>, touched: Vec<Touch>) {
         let file = altered.as_ref().map(|altered| altered.file);
         let header_bytes = CHANGE_BYTES + codec::encode("change", &change.command).map_or(0, |encoded| encoded.len());
-        let more = Load { body_bytes: body.len(), bodies: vec![body], touched, changes: 1, header_bytes };
-        let continues = self.unsent.back().is_some_and(|(entry, load)| {
+        let more = Payload { body_bytes: body.len(), bodies: vec![body], touched, changes: 1, header_bytes };
+        let continues = self.unsent.back().is_some_and(|(entry, payload)| {
             matches!(&entry.step, QueuedStep::Changes(changes) if changes.len() < QUEUED_ITEMS_MAX)
-                && load.fits(&more)
+                && payload.fits(&more)
                 && self.file.zip(file).is_none_or(|(one, other)| one == other)
         });
         if !continues {
@@ -160,8 +160,8 @@ impl Queue {
         self.file = self.file.or(file);
         self.changes += 1;
         self.bytes += more.bytes();
-        if let Some((Queued { step: QueuedStep::Changes(changes), .. }, load)) = self.unsent.back_mut() {
-            load.add(more);
+        if let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back_mut() {
+            payload.add(more);
             let is_joined = match changes.last_mut() {
                 Some(last) => join(last, &change),
                 None => false,
@@ -173,30 +173,30 @@ impl Queue {
     }
 
     /// The entries of the next request.
-    pub fn take(&mut self) -> (Vec<Queued>, Load) {
-        let (mut entries, mut all) = (Vec::new(), Load::default());
+    pub fn take(&mut self) -> (Vec<Queued>, Payload) {
+        let (mut entries, mut all) = (Vec::new(), Payload::default());
         while entries.len() < BATCH_ENTRIES_MAX
-            && let Some((entry, load)) = self.unsent.pop_front_if(|(_, load)| all.fits(load))
+            && let Some((entry, payload)) = self.unsent.pop_front_if(|(_, payload)| all.fits(payload))
         {
             entries.push(entry);
-            all.add(load);
+            all.add(payload);
         }
         (entries, all)
     }
 
-    pub fn confirm(&mut self, through: u64, load: &Load, took: Duration) {
-        let rate = load.bytes() * 1000 / (took.as_millis() as usize + 1);
+    pub fn confirm(&mut self, through: u64, payload: &Payload, took: Duration) {
+        let rate = payload.bytes() * 1000 / (took.as_millis() as usize + 1);
         self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
         self.confirmed = through;
         self.changed.retain(|_, number| *number > through);
         while self.altered.pop_front_if(|(number, _)| *number <= through).is_some() {}
-        self.changes -= load.changes;
-        self.bytes -= load.bytes();
+        self.changes -= payload.changes;
+        self.bytes -= payload.bytes();
     }
 
     /// Returns what the unsent entries have touched.
     pub fn clear(&mut self) -> Vec<Touch> {
-        let touched = self.unsent.drain(..).flat_map(|(_, load)| load.touched).collect();
+        let touched = self.unsent.drain(..).flat_map(|(_, payload)| payload.touched).collect();
         *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
         touched
     }
@@ -235,8 +235,8 @@ mod tests {
             }
             let queued = queue.changes;
             while queue.has_unsent() {
-                let (entries, load) = queue.take();
-                queue.confirm(entries[0].number, &load, Duration::from_millis(ms_for_each));
+                let (entries, payload) = queue.take();
+                queue.confirm(entries[0].number, &payload, Duration::from_millis(ms_for_each));
             }
             queued
         });

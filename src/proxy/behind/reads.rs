@@ -3,9 +3,9 @@
 //! The shadow answers what it can, but only while its delegation is usable: afterwards, others may have changed the
 //! inodes. Any other query goes to the cluster, once that has the queued changes on which the answer depends.
 
-use super::calls::{Asked, Behind};
+use super::calls::{PendingAnswer, WriteBehindClient};
 use super::holder::Holder;
-use crate::client::cache::Held;
+use crate::client::cache::CacheGuard;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, LogIndex, Query, Refusal, syntax};
 use keelfs_protocol::{Failure, FileRange, READ_BYTES_MAX};
 use std::time::Instant;
@@ -19,7 +19,7 @@ enum Source {
     },
 }
 
-impl Behind {
+impl WriteBehindClient {
     /// The answer of the shadow, or else the `kept` one.
     pub fn known(
         &self,
@@ -35,7 +35,7 @@ impl Behind {
         Some(answer)
     }
 
-    pub fn hold_attributes(&self, ino: Ino) -> Option<Held<'_>> {
+    pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         let holder = self.holder.lock();
         let mut held = self.shared.cache.get()?.hold();
         if let Source::Shadow(answer) = source(&holder, &Query::Attributes { ino })? {
@@ -48,7 +48,7 @@ impl Behind {
     pub async fn query<'a>(
         &self,
         query: Query,
-        cluster: impl Fn(Query) -> Asked<'a>,
+        cluster: impl Fn(Query) -> PendingAnswer<'a>,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match (self.query_once(&query, &cluster, deadline).await?, &query) {
@@ -63,7 +63,7 @@ impl Behind {
     async fn query_once<'a>(
         &self,
         query: &Query,
-        cluster: &impl Fn(Query) -> Asked<'a>,
+        cluster: &impl Fn(Query) -> PendingAnswer<'a>,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         let held_before = match self.until(deadline, |holder| source(holder, query)).await? {

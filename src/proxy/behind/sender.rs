@@ -4,11 +4,11 @@
 //! It sends one request at a time, except for the data of large files: with several requests in flight, the network and
 //! the disks work at the same time. The cluster refuses an entry that has overtaken an earlier one.
 
-use super::calls::Behind;
-use super::holder::Sent;
-use super::queue::Load;
+use super::calls::WriteBehindClient;
+use super::holder::SendTime;
+use super::queue::Payload;
 use crate::session::Session;
-use crate::session::current::State;
+use crate::session::current::SessionState;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -34,25 +34,25 @@ const BYTES_PER_SECOND_MIN: usize = 16 << 10;
 const FLIGHTS_MAX: usize = 4;
 
 /// A request that the cluster has not confirmed yet.
-struct Flight {
+struct PendingFlush {
     flush: Flush,
     body: Bytes,
-    load: Load,
-    sent: Sent,
+    payload: Payload,
+    sent: SendTime,
 }
 
-impl Flight {
-    fn new(session: &Session, (entries, load): (Vec<Queued>, Load)) -> Flight {
-        let body = match &load.bodies[..] {
+impl PendingFlush {
+    fn new(session: &Session, (entries, payload): (Vec<Queued>, Payload)) -> PendingFlush {
+        let body = match &payload.bodies[..] {
             [only] => only.clone(),
             several => several.concat().into(),
         };
-        let sent = Sent { at: Instant::now(), since_boot: since_boot() };
-        Flight { flush: request(session, entries), body, load, sent }
+        let sent = SendTime { at: Instant::now(), since_boot: since_boot() };
+        PendingFlush { flush: request(session, entries), body, payload, sent }
     }
 }
 
-pub async fn run(behind: Weak<Behind>) {
+pub async fn run(behind: Weak<WriteBehindClient>) {
     let mut session = None;
     while let Some(behind) = behind.upgrade().filter(|behind| !behind.is_closed()) {
         let is_idle = || behind.holder.lock().is_idle();
@@ -74,9 +74,9 @@ fn request(session: &Session, entries: Vec<Queued>) -> Flush {
     Flush { session: session.id, first_outstanding: session.first_outstanding(), entries, wait_ms: 0 }
 }
 
-impl Behind {
+impl WriteBehindClient {
     fn is_closed(&self) -> bool {
-        matches!(self.shared.current.state(), State::Closed)
+        matches!(self.shared.current.state(), SessionState::Closed)
     }
 
     /// The live session, if all nodes know delegations. That is asked first, because an entry cannot be taken back.
@@ -101,7 +101,7 @@ impl Behind {
 
     async fn send_next(&self, session: &Session) {
         let next = self.holder.lock().next_request(self.options.lifetime, Instant::now());
-        let first = Flight::new(session, next);
+        let first = PendingFlush::new(session, next);
         if first.flush.entries.is_empty() {
             return self.poll(session).await;
         }
@@ -124,7 +124,7 @@ impl Behind {
 
     /// Send this request, and further ones while the queue has enough data. This ends at the first request that must be
     /// repeated. Returns that one, and those after it.
-    async fn stream(&self, session: &Session, first: Flight) -> VecDeque<Flight> {
+    async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
         // A receipt describes the state after all entries that have arrived. So a grant or a return travels alone.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
@@ -132,7 +132,7 @@ impl Behind {
         while !flights.is_empty() {
             while has_only_changes && flights.len() < FLIGHTS_MAX {
                 let Some(next) = self.holder.lock().further_request(Instant::now()) else { break };
-                let flight = Flight::new(session, next);
+                let flight = PendingFlush::new(session, next);
                 tries.push_back(self.try_to_deliver(&flight, FLUSH_TRY_TIME));
                 flights.push_back(flight);
             }
@@ -150,8 +150,8 @@ impl Behind {
     }
 
     /// Take the result of the oldest request.
-    fn finish(&self, session: &Session, flight: Flight, delivered: Result<Receipt, Refusal>) {
-        let Flight { flush, load, sent, .. } = flight;
+    fn finish(&self, session: &Session, flight: PendingFlush, delivered: Result<Receipt, Refusal>) {
+        let PendingFlush { flush, payload, sent, .. } = flight;
         let last = flush.entries.last().map_or(0, |entry| entry.number);
         let received = Instant::now();
         let mut holder = self.holder.lock();
@@ -159,7 +159,7 @@ impl Behind {
             // The queue was given up: by closing, or after the refusal of an earlier request.
             _ if holder.queue.confirmed >= last => {}
             Ok(receipt) => {
-                holder.queue.confirm(last, &load, received - sent.at);
+                holder.queue.confirm(last, &payload, received - sent.at);
                 holder.confirm(session.id, &flush.entries, receipt, sent, received);
                 match self.programs.get() {
                     Some(programs) if holder.queue.changes_files() => {
@@ -180,7 +180,7 @@ impl Behind {
             }
         }
         if let Some(cache) = self.shared.cache.get() {
-            cache.end_queued(load.touched);
+            cache.end_queued(payload.touched);
         }
         if holder.queue.bytes >= BODY_BYTES_MAX
             || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable())
@@ -190,7 +190,7 @@ impl Behind {
         self.progress.notify_waiters();
     }
 
-    async fn repeat(&self, flight: &Flight) -> Result<Receipt, Refusal> {
+    async fn repeat(&self, flight: &PendingFlush) -> Result<Receipt, Refusal> {
         if let Some(delegation) = &mut self.holder.lock().delegation {
             delegation.may_stream = false;
         }
@@ -207,10 +207,10 @@ impl Behind {
     /// `None`: the request must be repeated.
     fn try_to_deliver(
         &self,
-        flight: &Flight,
+        flight: &PendingFlush,
         time: Duration,
     ) -> impl Future<Output = Option<Result<Receipt, Refusal>>> + use<'_> {
-        let sending = Duration::from_secs((flight.load.bytes() / BYTES_PER_SECOND_MIN) as u64);
+        let sending = Duration::from_secs((flight.payload.bytes() / BYTES_PER_SECOND_MIN) as u64);
         let flush = flight.flush.clone();
         let body = flight.body.clone();
         async move {

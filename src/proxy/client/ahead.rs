@@ -22,10 +22,10 @@ pub(crate) struct ReadAhead {
     /// For each reader, so that all together use at most a quarter of the cache.
     bytes_max: u64,
     /// The one that has read last comes last.
-    readers: Mutex<VecDeque<Reader>>,
+    readers: Mutex<VecDeque<SequentialReader>>,
 }
 
-struct Reader {
+struct SequentialReader {
     ino: Ino,
     /// It has read these bytes in sequence.
     from: u64,
@@ -60,7 +60,7 @@ impl ReadAhead {
         }
         let mut readers = self.readers.lock();
         let known = readers.iter().position(|reader| (reader.ino, reader.to) == (ino, offset));
-        let new = || Reader { ino, from: offset, to: offset, windows: VecDeque::new() };
+        let new = || SequentialReader { ino, from: offset, to: offset, windows: VecDeque::new() };
         let mut reader = known.and_then(|at| readers.remove(at)).unwrap_or_else(new);
         reader.to = offset.saturating_add(length.into()).min(size).max(offset);
         while reader.windows.pop_front_if(|(start, _)| *start + WINDOW_BYTES <= reader.to).is_some() {}

@@ -47,7 +47,7 @@ pub type Delay = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 pub struct Cache {
     pub(super) lease: RwLock<Lease>,
-    pub(super) kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
+    pub(super) entries: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
     awake: Awake,
     on_drop: OnDrop,
     pub(crate) on_change_by_other: OnceLock<OnDrop>,
@@ -95,7 +95,7 @@ pub struct Lease {
     is_abandoned: bool,
 }
 
-/// A command of this client that is in flight. If it is dropped before [`OwnChange::settled`], the lease ends.
+/// A command of this client that is in flight. If it is dropped before [`OwnChange::settle`], the lease ends.
 pub(crate) struct OwnChange<'a> {
     cache: &'a Cache,
     touches: Vec<Touch>,
@@ -113,7 +113,7 @@ pub(crate) struct CacheFill {
 }
 
 /// While this exists, nothing is dropped.
-pub struct Held<'a> {
+pub struct CacheGuard<'a> {
     cache: &'a Cache,
     lease: RwLockReadGuard<'a, Lease>,
     /// The attributes of a borrowed inode, and how long its delegation remains usable.
@@ -150,7 +150,7 @@ impl Lease {
 
 impl OwnChange<'_> {
     /// The command was executed, or certainly will not be.
-    pub(crate) fn settled(mut self) {
+    pub(crate) fn settle(mut self) {
         if !self.touches.is_empty() {
             // Again, because the shadow of a delegation may have answered for these objects meanwhile.
             self.cache.report(&self.cache.lease.write(), &self.touches);
@@ -178,10 +178,10 @@ impl Drop for OwnChange<'_> {
     }
 }
 
-impl Held<'_> {
+impl CacheGuard<'_> {
     /// Whether the kernel may keep these attributes as the answer to a query.
     pub fn validity(&self, query: &Query, attributes: &Attributes) -> Option<Validity> {
-        let Held { cache, lease, borrowed } = self;
+        let CacheGuard { cache, lease, borrowed } = self;
         let (_, until) = lease.time.filter(|_| lease.is_valid(&cache.awake))?;
         let time = until.saturating_duration_since(Instant::now()).checked_sub(KERNEL_MARGIN)?;
         if let Some((current, usable)) = borrowed {
@@ -210,11 +210,11 @@ impl Cache {
             .hot_allocation(HOT_PART)
             .build()
             .expect("both capacities are set");
-        let kept = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
+        let entries = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
         let changes = Changes::new((bytes_max / BYTES_PER_TOUCHED) as usize);
         Cache {
             lease: RwLock::new(Lease { node: None, time: None, changes, next_change: None, is_abandoned: false }),
-            kept,
+            entries,
             awake: Awake::new(),
             on_drop,
             on_change_by_other: OnceLock::new(),
@@ -226,14 +226,14 @@ impl Cache {
     }
 
     pub(crate) fn resize(&self, bytes_max: u64) {
-        self.kept.set_capacity(bytes_max);
+        self.entries.set_capacity(bytes_max);
     }
 
     // --- the lease
 
     /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.
     /// `is_new`: the lease begins with it. `false`: this lease cannot continue.
-    pub(crate) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
+    pub(crate) fn apply_renewal(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut lease = self.lease.write();
         lease.is_abandoned &= !is_new;
@@ -325,7 +325,7 @@ impl Cache {
     // --- questions
 
     /// Begin a question whose answer may be kept. `None`: there is no lease.
-    pub(crate) fn ask(&self) -> Option<CacheFill> {
+    pub(crate) fn begin_fill(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
         match (lease.node, lease.is_valid(&self.awake)) {
             (Some(node), true) => Some(CacheFill { node, asked: lease.changes.now }),
@@ -369,7 +369,7 @@ impl Cache {
     }
 
     fn kept(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
-        self.kept.get(key).filter(|copy| lease.is_current(copy))
+        self.entries.get(key).filter(|copy| lease.is_current(copy))
     }
 
     /// Keep an answer, if the node allows it.
@@ -389,7 +389,7 @@ impl Cache {
             _ => {}
         }
         let cached = Cached { asked: fill.asked, dependencies, value: Value::Answer(leased.answer.clone()) };
-        self.kept.insert(Key::Answer(query.clone()), Arc::new(cached));
+        self.entries.insert(Key::Answer(query.clone()), Arc::new(cached));
     }
 
     fn keep_entry(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
@@ -410,16 +410,16 @@ impl Cache {
         let copy =
             |value| Arc::new(Cached { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(value)) });
         let (ino, found) = (attributes.ino, copy(Answer::Attributes(attributes)));
-        self.kept.insert(Key::Answer(Query::Attributes { ino }), found.clone());
-        self.kept.insert(Key::Answer(query), found);
+        self.entries.insert(Key::Answer(Query::Attributes { ino }), found.clone());
+        self.entries.insert(Key::Answer(query), found);
         // The list is in the order of the answer, and short unless that is a directory.
         if without_xattrs.contains(&ino) {
-            self.kept.insert(Key::Answer(Query::ListXattrs { ino }), copy(Answer::Bytes(Bytes::new())));
+            self.entries.insert(Key::Answer(Query::ListXattrs { ino }), copy(Answer::Bytes(Bytes::new())));
         }
     }
 
-    pub(crate) fn hold(&self) -> Held<'_> {
-        Held { cache: self, lease: self.lease.read(), borrowed: None }
+    pub(crate) fn hold(&self) -> CacheGuard<'_> {
+        CacheGuard { cache: self, lease: self.lease.read(), borrowed: None }
     }
 }
 
@@ -433,7 +433,7 @@ mod tests {
 
     fn renew(cache: &Cache, is_new: bool) -> bool {
         let invalidation = Invalidation { through: 0, objects: (!is_new).then(Vec::new) };
-        cache.take(NODE, &Renewal { invalidation, lease_us: 3_600_000_000 }, Instant::now(), is_new)
+        cache.apply_renewal(NODE, &Renewal { invalidation, lease_us: 3_600_000_000 }, Instant::now(), is_new)
     }
 
     /// Whether the answer to this question is used.
@@ -451,16 +451,16 @@ mod tests {
     fn nothing_that_an_own_change_touches_is_kept_until_its_reply() {
         let (dropped, drops) = std::sync::mpsc::channel();
         let cache = Cache::new(1 << 20, Box::new(move |objects| drop(dropped.send(objects.map(<[_]>::to_vec)))));
-        assert!(renew(&cache, true) && is_kept(&cache, cache.ask().unwrap()));
+        assert!(renew(&cache, true) && is_kept(&cache, cache.begin_fill().unwrap()));
         let (first, second) = (change(&cache), change(&cache));
         assert_eq!(drops.try_iter().last(), Some(Some(vec![Object::Inode(Ino(2))])), "the kernel drops it too");
         assert!(cache.answer(&QUERY).is_none());
-        first.settled();
-        let during = cache.ask().unwrap();
+        first.settle();
+        let during = cache.begin_fill().unwrap();
         assert!(!is_kept(&cache, during), "the second one is in flight");
-        second.settled();
+        second.settle();
         assert!(!is_kept(&cache, during), "this answer may be from before the change");
-        assert!(is_kept(&cache, cache.ask().unwrap()));
+        assert!(is_kept(&cache, cache.begin_fill().unwrap()));
     }
 
     #[test]
@@ -468,8 +468,8 @@ mod tests {
         let cache = Cache::new(1 << 20, Box::new(|_| ()));
         assert!(renew(&cache, true));
         drop(change(&cache));
-        assert!(!renew(&cache, false) && cache.ask().is_none());
-        assert!(renew(&cache, true) && is_kept(&cache, cache.ask().unwrap()));
+        assert!(!renew(&cache, false) && cache.begin_fill().is_none());
+        assert!(renew(&cache, true) && is_kept(&cache, cache.begin_fill().unwrap()));
     }
 
     #[test]
@@ -479,8 +479,8 @@ mod tests {
         let value = Value::Answer(Err(Refusal::NoSuchXattr));
         let answer = Arc::new(Cached { asked: 0, dependencies: Arc::new([]), value });
         let keys = || (0..2 * CAPACITY).map(|number| Key::Answer(Query::ListXattrs { ino: Ino(number) }));
-        keys().for_each(|key| cache.kept.insert(key, answer.clone()));
-        assert!(cache.kept.len() as u64 <= CAPACITY);
-        assert!(keys().rev().take(CAPACITY as usize / 8).all(|key| cache.kept.contains_key(&key)));
+        keys().for_each(|key| cache.entries.insert(key, answer.clone()));
+        assert!(cache.entries.len() as u64 <= CAPACITY);
+        assert!(keys().rev().take(CAPACITY as usize / 8).all(|key| cache.entries.contains_key(&key)));
     }
 }

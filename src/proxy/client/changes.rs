@@ -44,15 +44,15 @@ pub(super) struct Changes {
     pub(super) now: u64,
     /// The most objects, and the most blocks, that are remembered.
     items_max: usize,
-    objects: Times<Object>,
+    objects: ChangeTimes<Object>,
     /// The files that own writes have changed, and the blocks that they have covered.
-    files: Times<Ino>,
-    blocks: Times<(Ino, u64)>,
+    files: ChangeTimes<Ino>,
+    blocks: ChangeTimes<(Ino, u64)>,
 }
 
 impl Changes {
     pub(super) fn new(items_max: usize) -> Changes {
-        Changes { now: 0, items_max, objects: Times::new(), files: Times::new(), blocks: Times::new() }
+        Changes { now: 0, items_max, objects: ChangeTimes::new(), files: ChangeTimes::new(), blocks: ChangeTimes::new() }
     }
 
     /// Whether [`Changes::touch_all`] must make room.
@@ -132,7 +132,7 @@ fn written_blocks(range: FileRange) -> impl Iterator<Item = (Ino, u64)> {
 }
 
 /// When things of one kind have last changed.
-struct Times<T> {
+struct ChangeTimes<T> {
     /// At this time, all of them count as changed.
     all: u64,
     last: HashMap<T, u64>,
@@ -140,9 +140,9 @@ struct Times<T> {
     in_flight: HashMap<T, usize>,
 }
 
-impl<T: Clone + Eq + Hash> Times<T> {
-    fn new() -> Times<T> {
-        Times { all: 0, last: HashMap::default(), in_flight: HashMap::default() }
+impl<T: Clone + Eq + Hash> ChangeTimes<T> {
+    fn new() -> ChangeTimes<T> {
+        ChangeTimes { all: 0, last: HashMap::default(), in_flight: HashMap::default() }
     }
 
     fn has_changed(&self, item: &T, since: u64) -> bool {

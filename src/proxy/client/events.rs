@@ -42,7 +42,7 @@ impl Client {
     ) -> Result<Result<Events, Gap>, Failure> {
         let (nodes, until) = (self.inner.nodes.lock().all(), Instant::now() + POLL_TIME);
         let request = &request(wait_ms(until));
-        let ask = |node| async move { self.try_at(&Route::At(node), request.clone(), &Bytes::new(), until).await };
+        let ask = |node| async move { self.try_at(&Route::Remote(node), request.clone(), &Bytes::new(), until).await };
         let mut answers: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
         while let Some(answer) = answers.next().await {
             match (answer.map(|(answer, _)| answer), &best) {

@@ -42,7 +42,7 @@ impl Client {
             }
             if timeout(TEST_INTERVAL, substitute.changed()).await.is_ok()
                 && let Some((node, _)) = *substitute.borrow()
-                && !matches!(target, Route::At(asked) if *asked == node)
+                && !matches!(target, Route::Remote(asked) if *asked == node)
             {
                 return;
             }
@@ -51,9 +51,9 @@ impl Client {
 
     /// Where a client within a node reads, while that node lags.
     pub(super) fn detour(&self) -> Option<Route> {
-        self.inner.here.as_ref()?;
+        self.inner.local_node.as_ref()?;
         let (node, found) = (*self.inner.substitute.borrow())?;
-        (found.elapsed() < DETOUR_TIME).then_some(Route::At(node))
+        (found.elapsed() < DETOUR_TIME).then_some(Route::Remote(node))
     }
 
     pub(super) fn end_detour(&self) {
@@ -65,7 +65,7 @@ impl Client {
     /// Return to the preferred node, if it is up to date.
     pub(super) async fn test_preferred_node(&self) {
         let Some(node) = self.inner.nodes.lock().to_test() else { return };
-        let works = self.is_up_to_date(&Route::At(node), Instant::now() + TEST_TIME).await;
+        let works = self.is_up_to_date(&Route::Remote(node), Instant::now() + TEST_TIME).await;
         self.inner.nodes.lock().tested(node, works);
     }
 
@@ -77,7 +77,7 @@ impl Client {
             self.first_up_to_date(until).await.ok_or(())
         };
         if let Ok(((), substitute)) = futures_util::future::try_join(fails, other_passes).await {
-            if let Route::At(address) = node {
+            if let Route::Remote(address) = node {
                 self.inner.nodes.lock().replace(address, substitute);
             }
             self.inner.substitute.send_replace(Some((substitute, Instant::now())));
@@ -86,7 +86,7 @@ impl Client {
     }
 
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {
-        let test = |node| async move { self.is_up_to_date(&Route::At(node), until).await.then_some(node) };
+        let test = |node| async move { self.is_up_to_date(&Route::Remote(node), until).await.then_some(node) };
         let mut tests: FuturesUnordered<_> = self.candidates(until).await?.into_iter().map(test).collect();
         loop {
             if let Some(node) = tests.next().await? {
@@ -96,8 +96,8 @@ impl Client {
     }
 
     async fn candidates(&self, until: Instant) -> Option<Vec<SocketAddr>> {
-        let Some(server) = self.inner.here.clone() else { return Some(self.inner.nodes.lock().all()) };
-        let (roster, _) = self.try_at(&Route::Here(server), GetRoster {}, &Bytes::new(), until).await.ok()?;
+        let Some(server) = self.inner.local_node.clone() else { return Some(self.inner.nodes.lock().all()) };
+        let (roster, _) = self.try_at(&Route::Local(server), GetRoster {}, &Bytes::new(), until).await.ok()?;
         Some(self.addresses(&roster, until).await.into_values().collect())
     }
 
@@ -105,8 +105,8 @@ impl Client {
     async fn is_up_to_date(&self, node: &Route, until: Instant) -> bool {
         let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
         let answer = match *node {
-            Route::Here(_) => self.try_at(node, query, &Bytes::new(), until).await,
-            Route::At(address) => {
+            Route::Local(_) => self.try_at(node, query, &Bytes::new(), until).await,
+            Route::Remote(address) => {
                 // On a slow link, the contents of files would delay the answer on any other connection.
                 let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
                 self.inner.links.ask(to, query, Bytes::new(), until).await

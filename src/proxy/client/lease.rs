@@ -51,7 +51,7 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
         if renewal.lease_us == 0 {
             return RETRY_AFTER;
         }
-        if !cache.take(node, &renewal, sent, is_new) {
+        if !cache.apply_renewal(node, &renewal, sent, is_new) {
             return Duration::ZERO;
         }
         if let Some(delay) = cache.delay.get() {

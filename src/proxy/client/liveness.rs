@@ -6,7 +6,7 @@
 //! Decision: a node counts as silent only if another node answers at the same time. So a client whose own link is slow
 //! or cut keeps its requests in flight.
 
-use super::{Client, Inner, Route};
+use super::{Client, ClientParts, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -28,7 +28,7 @@ const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
 
 /// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed`: the
 /// client has gone to a node of which it knows nothing.
-async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
+async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
@@ -45,14 +45,14 @@ async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
 impl Client {
     /// Keep the addresses those of the members, as long as the client exists.
     pub(crate) fn follow_members(&self) {
-        if self.inner.here.is_none() {
+        if self.inner.local_node.is_none() {
             tokio::spawn(watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));
         }
     }
 
     /// Resolves when a request with this body should no longer wait for this node.
     pub(super) async fn falls_silent(&self, target: &Route, body: &Bytes) {
-        let Route::At(node) = *target else { return pending().await };
+        let Route::Remote(node) = *target else { return pending().await };
         let mut silent = self.inner.silent.subscribe();
         while silent.changed().await.is_ok() {
             if *silent.borrow() != Some(node) {

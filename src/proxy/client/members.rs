@@ -88,7 +88,7 @@ impl Client {
         // A new node knows no member until it has copied the data.
         let (addresses, deadline) = (self.inner.nodes.lock().all(), deadline.min(Instant::now() + ROSTER_TIME));
         let answers = addresses.into_iter().map(|address| async move {
-            self.try_at(&Route::At(address), GetRoster {}, &Bytes::new(), deadline).await.map(|(other, _)| *other)
+            self.try_at(&Route::Remote(address), GetRoster {}, &Bytes::new(), deadline).await.map(|(other, _)| *other)
         });
         Ok(join_all(answers).await.into_iter().flatten().find(|other| !other.nodes.is_empty()).unwrap_or(roster))
     }

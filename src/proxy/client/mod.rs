@@ -49,14 +49,14 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// A client of one cluster. Cloning shares the connections.
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<ClientParts>,
     /// The session whose delegation the reads of this client do not recall; 0: none.
     pub(super) holder_session: Arc<AtomicU64>,
 }
 
-struct Inner {
+struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
-    here: Option<Arc<dyn LocalNode>>,
+    local_node: Option<Arc<dyn LocalNode>>,
     nodes: Mutex<Nodes>,
     links: Links,
     resolver: Resolver,
@@ -77,20 +77,20 @@ pub struct NoAddress;
 /// Where a request goes.
 #[derive(Clone)]
 pub(super) enum Route {
-    Here(Arc<dyn LocalNode>),
-    At(SocketAddr),
+    Local(Arc<dyn LocalNode>),
+    Remote(SocketAddr),
 }
 
 /// Whether a request is sent again when it is unknown if an earlier try was executed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeat {
-    Yes,
+enum Retry {
+    Normal,
     /// Yes, and also if the node [lags](lag).
-    AlsoIfBehind,
+    AlsoIfLagging,
     /// Yes, but a try has all the time: on a slow link, a second copy would only delay the first one.
-    Patiently,
+    WithoutTryLimit,
     /// It takes long, or a node would execute it again.
-    No,
+    OnlyIfNotExecuted,
 }
 
 /// A response, and what is known about earlier tries.
@@ -121,9 +121,9 @@ impl Client {
         Client::of(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
     }
 
-    fn of(own: Identity, addresses: Vec<SocketAddr>, here: Option<Arc<dyn LocalNode>>) -> Client {
-        let inner = Inner {
-            here,
+    fn of(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> Client {
+        let inner = ClientParts {
+            local_node,
             nodes: Mutex::new(Nodes::new(addresses)),
             links: Links::new(own),
             resolver: Resolver::default(),
@@ -198,7 +198,7 @@ impl Client {
 
     /// The node of this process. `None`: this client uses nodes of other processes.
     pub fn node(&self) -> Option<NodeId> {
-        self.inner.here.as_ref()?.identity().node
+        self.inner.local_node.as_ref()?.identity().node
     }
 
     /// The membership as this member knows it. `None`: the member does not answer.
@@ -264,9 +264,9 @@ impl Client {
         request: C,
         deadline: Instant,
     ) -> Option<C::Response> {
-        let target = match &self.inner.here {
-            Some(server) if self.node() == Some(node) => Route::Here(server.clone()),
-            _ => Route::At(address),
+        let target = match &self.inner.local_node {
+            Some(server) if self.node() == Some(node) => Route::Local(server.clone()),
+            _ => Route::Remote(address),
         };
         Some(self.try_at(&target, request, &Bytes::new(), deadline).await.ok()?.0)
     }
@@ -279,7 +279,7 @@ impl Client {
 
     /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
     pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
-        Ok(unchanged(self.call(None, Repeat::No, |_| CheckState {}, &Bytes::new(), deadline).await)?.response)
+        Ok(without_unknown(self.call(None, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await)?.response)
     }
 
     /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too
@@ -307,7 +307,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<Result<MemberChanged, String>, Failure> {
         let request = |wait_ms| ChangeMembers { change: change.clone(), wait_ms };
-        Ok(self.call(None, Repeat::No, request, &Bytes::new(), deadline).await?.response)
+        Ok(self.call(None, Retry::OnlyIfNotExecuted, request, &Bytes::new(), deadline).await?.response)
     }
 
     pub(super) async fn submit(
@@ -319,13 +319,13 @@ impl Client {
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let heard = || self.inner.links.heard.lock().filter(|_| !is_harmless);
         let submit = |wait_ms| (Submit { request: request.clone(), wait_ms }, heard());
-        let Answered { response, uncertain, .. } = self.call(None, Repeat::Yes, submit, body, deadline).await?;
+        let Answered { response, uncertain, .. } = self.call(None, Retry::Normal, submit, body, deadline).await?;
         let Executed { outcome, uncertain: so_far } = response;
         Ok(Executed { outcome, uncertain: uncertain || so_far })
     }
 
     /// Whether the node in use has applied the commands of this client, and finds that the session holds nothing.
-    pub(super) async fn may_rest(&self, session: fs::SessionId) -> bool {
+    pub(super) async fn may_idle(&self, session: fs::SessionId) -> bool {
         let (Some(node), Some(heard)) = (self.address(), *self.inner.links.heard.lock()) else { return false };
         let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
         matches!(answer, Some((true, _)))
@@ -333,7 +333,7 @@ impl Client {
 
     pub(super) async fn flush(&self, flush: &Flush, body: &Bytes, deadline: Instant) -> Result<fs::Receipt, Failure> {
         let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
-        Ok(*self.call(None, Repeat::Patiently, request, body, deadline).await?.response?)
+        Ok(*self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?.response?)
     }
 
     pub(super) async fn query(
@@ -405,7 +405,7 @@ impl Client {
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
         let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
-        self.try_at(&Route::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
+        self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
     }
 
     /// Ask something that changes nothing.
@@ -424,7 +424,7 @@ impl Client {
         request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        unchanged(self.call(only, Repeat::Yes, request, &Bytes::new(), deadline).await)
+        without_unknown(self.call(only, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
     /// The same for a read of the tree, which every node answers alike.
@@ -433,7 +433,7 @@ impl Client {
         request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        unchanged(self.call(None, Repeat::AlsoIfBehind, request, &Bytes::new(), deadline).await)
+        without_unknown(self.call(None, Retry::AlsoIfLagging, request, &Bytes::new(), deadline).await)
     }
 
     /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may
@@ -441,7 +441,7 @@ impl Client {
     async fn call<C: Call>(
         &self,
         only: Option<&Route>,
-        repeat: Repeat,
+        retry: Retry,
         request: impl Fn(u32) -> C,
         body: &Bytes,
         deadline: Instant,
@@ -450,15 +450,15 @@ impl Client {
         let mut tries = 0;
         let mut failing_since = None;
         let mut redirect = None;
-        let may_change_node = only.is_none() && repeat != Repeat::No;
-        let is_read = repeat == Repeat::AlsoIfBehind;
+        let may_change_node = only.is_none() && retry != Retry::OnlyIfNotExecuted;
+        let is_read = retry == Retry::AlsoIfLagging;
         while Instant::now() < deadline {
             let detour = if is_read { self.detour() } else { None };
             let target = only.cloned().or_else(|| redirect.take()).or(detour).or_else(|| self.target());
             let target = target.ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
-            let until = match (&target, repeat) {
-                (Route::At(_), Repeat::Yes | Repeat::AlsoIfBehind) => deadline.min(begun + TRY_TIME),
+            let until = match (&target, retry) {
+                (Route::Remote(_), Retry::Normal | Retry::AlsoIfLagging) => deadline.min(begun + TRY_TIME),
                 _ => deadline,
             };
             let heard = *self.inner.links.heard.lock();
@@ -483,7 +483,7 @@ impl Client {
                 Err(TryError::Unsupported) if !uncertain || !C::IS_COMMAND => return Err(Refusal::Unsupported.into()),
                 Err(TryError::Denied) => return Err(Refusal::NotPermitted.into()),
                 // This process is ending, so there is no other try.
-                Err(TryError::Stopped { why }) if matches!(target, Route::Here(_)) => {
+                Err(TryError::Stopped { why }) if matches!(target, Route::Local(_)) => {
                     return Err(if uncertain { Failure::Unknown } else { Failure::Stopped(why) });
                 }
                 // A try in the remaining time would hardly get its response, and then hide the cause.
@@ -496,16 +496,16 @@ impl Client {
                     sleep_until((begun + PAUSE_MIN).into()).await;
                     continue;
                 }
-                Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::At(address)),
+                Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::Remote(address)),
                 Err(TryError::NotLeader { leader: None } | TryError::Late) => {}
                 Err(TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. }) => match &target {
-                    Route::Here(server) => redirect = server.data_node().map(Route::At),
-                    Route::At(_) => self.leave(&target),
+                    Route::Local(server) => redirect = server.data_node().map(Route::Remote),
+                    Route::Remote(_) => self.leave(&target),
                 },
                 Err(TryError::Unknown | TryError::Unsupported) => uncertain = true,
             }
             tries += 1;
-            if uncertain && repeat == Repeat::No {
+            if uncertain && retry == Retry::OnlyIfNotExecuted {
                 break;
             }
             // One failure is no reason to leave a node: it ends a try when it learns of a new leader.
@@ -560,8 +560,8 @@ impl Client {
     ) -> Result<(C::Response, Bytes), TryError> {
         let request = self.as_holder(request);
         let (response, body) = match target {
-            Route::Here(server) => server.answer_client(request, body.clone()).await,
-            Route::At(address) => {
+            Route::Local(server) => server.answer_client(request, body.clone()).await,
+            Route::Remote(address) => {
                 let to = Destination { address: *address, node: None, lane: ConnectionKind::of(body) };
                 self.inner.links.send(to, request, body.clone(), deadline).await?
             }
@@ -570,14 +570,14 @@ impl Client {
     }
 
     fn target(&self) -> Option<Route> {
-        match &self.inner.here {
-            Some(server) => Some(Route::Here(server.clone())),
-            None => self.inner.nodes.lock().current().map(Route::At),
+        match &self.inner.local_node {
+            Some(server) => Some(Route::Local(server.clone())),
+            None => self.inner.nodes.lock().current().map(Route::Remote),
         }
     }
 
     fn leave(&self, target: &Route) {
-        if let Route::At(address) = target {
+        if let Route::Remote(address) = target {
             self.inner.nodes.lock().leave(*address);
             self.inner.node_changed.notify_one();
             self.end_detour();
@@ -591,7 +591,7 @@ fn has_always_confirmed(failure: &Failure, freshness: Freshness) -> bool {
 }
 
 /// The result of a request that changes nothing. It does not matter then whether a try was executed.
-fn unchanged<T>(result: Result<T, Failure>) -> Result<T, Failure> {
+fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
 }
 

@@ -14,7 +14,7 @@ use tokio::time::timeout_at;
 
 impl Client {
     /// `None`: there is no lease, or the file is too busy.
-    pub(crate) async fn read_kept(
+    pub(crate) async fn read_with_lease(
         &self,
         cache: &Arc<Cache>,
         range: FileRange,
@@ -52,7 +52,7 @@ impl Client {
         range: FileRange,
         deadline: Instant,
     ) -> Option<Result<(Head, Bytes), Refusal>> {
-        let fill = cache.ask()?;
+        let fill = cache.begin_fill()?;
         let fetched = cache.range_to_fetch(range);
         let ask = |wait_ms| LeasedRead { range: fetched, wait_ms };
         let (leased, bytes) = self.ask_at(fill.node, ask, deadline).await?;
@@ -85,7 +85,7 @@ impl Client {
 
     /// Start to read a window into the cache. `None`: it is kept already, or there is no lease.
     fn fetch_window(&self, cache: &Arc<Cache>, window: FileRange, needs: Needs) -> Option<BoxFuture<'static, ()>> {
-        let fill = cache.ask().filter(|_| !cache.has_byte(window.ino, window.offset, needs))?;
+        let fill = cache.begin_fill().filter(|_| !cache.has_byte(window.ino, window.offset, needs))?;
         let (client, cache) = (self.clone(), cache.clone());
         let task = tokio::spawn(async move {
             let (LeasedHead { head, dependencies }, bytes) = client.read_ahead(fill.node, window).await?;

@@ -105,7 +105,7 @@ async fn the_preferred_node_gets_no_request_until_it_has_passed_a_test() {
     let (other, _node, _guard) = Scripted::start(2, [usage(), usage()]).await;
     let client = client(&[preferred, other]);
     let query = || client.query(&Query::Usage, Freshness::Linearizable, Instant::now() + LONG);
-    client.leave(&Route::At(preferred));
+    client.leave(&Route::Remote(preferred));
     assert!(query().await.is_ok());
     client.test_preferred_node().await;
     assert_eq!(node.received.lock().len(), 0, "it has just failed");

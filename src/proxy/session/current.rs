@@ -23,13 +23,13 @@ pub(crate) struct CurrentSession {
     pub(crate) label: String,
     /// Set if this is the session of a mount.
     pub(crate) mount: OnceLock<MountProfile>,
-    state: Mutex<State>,
+    state: Mutex<SessionState>,
     /// Held while a session is being opened, so that only one is.
     opening: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Default)]
-pub(crate) enum State {
+pub(crate) enum SessionState {
     /// No command has needed one.
     #[default]
     Never,
@@ -58,9 +58,9 @@ impl CurrentSession {
         tracing::info!("opened session {}", session.id.0);
         self.register_mount(&session).await;
         match &mut *self.state.lock() {
-            State::Closed => Err(closed()),
+            SessionState::Closed => Err(closed()),
             state => {
-                *state = State::Live(session.clone());
+                *state = SessionState::Live(session.clone());
                 Ok(session)
             }
         }
@@ -81,31 +81,31 @@ impl CurrentSession {
     pub(crate) async fn register_mount(&self, session: &Arc<Session>) {
         let Some(profile) = self.mount.get().filter(|_| !session.is_registered.load(Relaxed)) else { return };
         let deadline = Instant::now() + REGISTRATION_TIME;
-        let Some(ticket) = session.begin(deadline).await else { return };
-        let request = ticket.request(Credentials::default(), Command::RegisterMount(profile.clone()));
+        let Some(guard) = session.begin(deadline).await else { return };
+        let request = guard.request(Credentials::default(), Command::RegisterMount(profile.clone()));
         let executed = self.client.submit(&request, &Bytes::new(), deadline).await;
         session.is_registered.store(matches!(executed, Ok(Executed { outcome: Ok(_), .. })), Relaxed);
         // A late copy can undo no other command.
-        ticket.settled();
+        guard.settle();
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> SessionState {
         self.state.lock().clone()
     }
 
     fn live(&self) -> Result<Option<Arc<Session>>, Failure> {
         match &*self.state.lock() {
-            State::Live(session) => Ok(Some(session.clone())),
-            State::Never | State::Ended => Ok(None),
-            State::Closed => Err(closed()),
+            SessionState::Live(session) => Ok(Some(session.clone())),
+            SessionState::Never | SessionState::Ended => Ok(None),
+            SessionState::Closed => Err(closed()),
         }
     }
 
     /// The cluster has ended this session.
     pub(crate) fn ended(&self, session: &Session, open_inodes: usize) {
         let mut state = self.state.lock();
-        if matches!(&*state, State::Live(live) if live.id == session.id) {
-            *state = State::Ended;
+        if matches!(&*state, SessionState::Live(live) if live.id == session.id) {
+            *state = SessionState::Ended;
             tracing::error!(
                 "session {} has expired, because the cluster received nothing from it in time: its locks are lost, and so are \
                  the contents of unlinked files among the {open_inodes} inodes in use; opening a new session",
@@ -116,8 +116,8 @@ impl CurrentSession {
 
     /// Have no session from now on. Returns the live one.
     pub(crate) fn close(&self) -> Option<Arc<Session>> {
-        match std::mem::replace(&mut *self.state.lock(), State::Closed) {
-            State::Live(session) => Some(session),
+        match std::mem::replace(&mut *self.state.lock(), SessionState::Closed) {
+            SessionState::Live(session) => Some(session),
             _ => None,
         }
     }

@@ -1,7 +1,7 @@
 //! Keeps a proxy's session: sends signs of life, and answers the cluster's questions about orphans and open files.
 
-use super::current::State;
-use super::shared::Shared;
+use super::current::SessionState;
+use super::shared::ProxyParts;
 use bytes::Bytes;
 use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME, REST_RENEWAL_INTERVAL};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
@@ -19,7 +19,7 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 const ORPHANS_TIME: Duration = Duration::from_secs(2);
 
 /// Keep the session of this proxy until the proxy is closed or dropped.
-pub(crate) async fn keep(proxy: Weak<Shared>) {
+pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
     let mut last_sign = Instant::now();
     // The position in the list of orphans. Orphans in use stay in the list, and must not hide the later ones.
     let mut after = Ino(0);
@@ -30,10 +30,10 @@ pub(crate) async fn keep(proxy: Weak<Shared>) {
         let Some(shared) = proxy.upgrade() else { return };
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
-            State::Closed => return,
-            State::Never if open_inodes == 0 => continue,
-            State::Never | State::Ended => None,
-            State::Live(session) => Some(session.id),
+            SessionState::Closed => return,
+            SessionState::Never if open_inodes == 0 => continue,
+            SessionState::Never | SessionState::Ended => None,
+            SessionState::Live(session) => Some(session.id),
         };
         let closed = match session {
             Some(session) => shared.orphans_to_answer(session, &mut after, Instant::now() + ORPHANS_TIME).await,
@@ -51,11 +51,11 @@ pub(crate) async fn keep(proxy: Weak<Shared>) {
         match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + KEEP_ALIVE_TIME).await {
             Ok(_) => {
                 last_sign = now;
-                if let State::Live(session) = shared.current.state() {
+                if let SessionState::Live(session) = shared.current.state() {
                     shared.current.register_mount(&session).await;
                 }
             }
-            Err(_) if matches!(shared.current.state(), State::Closed) => return,
+            Err(_) if matches!(shared.current.state(), SessionState::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
                 shared.is_active.store(true, Relaxed);
@@ -65,7 +65,7 @@ pub(crate) async fn keep(proxy: Weak<Shared>) {
     }
 }
 
-impl Shared {
+impl ProxyParts {
     /// Each renewal is a write to the disks of all nodes, so a mount that holds nothing renews seldom. Its node is asked
     /// at each tick, because a deletion by another client makes the session hold an orphan.
     async fn is_renewal_due(&self, session: SessionId, since_last: Duration) -> bool {
@@ -73,7 +73,7 @@ impl Shared {
             return false;
         }
         let is_idle_mount = self.current.mount.get().is_some() && !self.is_active.load(Relaxed);
-        !(is_idle_mount && since_last < REST_RENEWAL_INTERVAL && self.client.may_rest(session).await)
+        !(is_idle_mount && since_last < REST_RENEWAL_INTERVAL && self.client.may_idle(session).await)
     }
 
     /// The next orphans that the cluster asks about and that are not in use here.

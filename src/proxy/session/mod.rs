@@ -3,7 +3,7 @@
 //! `first_outstanding` is the lowest number that is neither settled nor given up. Each request contains it, so that the
 //! cluster can delete the replies below it. A number is given up when its caller stops waiting. As soon as all lower
 //! numbers are done too, the cluster refuses a late copy of that request (`GivenUp`). A command that an older one could
-//! undo waits for that moment ([`Session::pass_unknown`]).
+//! undo waits for that moment ([`Session::wait_past_given_up`]).
 //!
 //! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in
 //! between.
@@ -29,16 +29,16 @@ const WINDOW_MAX: u64 = SESSION_OUTSTANDING_MAX as u64 / 2;
 
 /// The sequence numbers of one session.
 #[derive(Debug)]
-struct Window {
+struct SequenceWindow {
     next: u64,
     outstanding: BTreeSet<u64>,
     /// The highest number that was given up; 0: none.
     given_up: u64,
 }
 
-impl Window {
-    fn new() -> Window {
-        Window { next: 1, outstanding: BTreeSet::new(), given_up: 0 }
+impl SequenceWindow {
+    fn new() -> SequenceWindow {
+        SequenceWindow { next: 1, outstanding: BTreeSet::new(), given_up: 0 }
     }
 
     fn first_outstanding(&self) -> u64 {
@@ -67,8 +67,8 @@ impl Window {
 /// A session that the cluster has opened.
 pub(super) struct Session {
     pub(super) id: SessionId,
-    window: Mutex<Window>,
-    slid: Notify,
+    window: Mutex<SequenceWindow>,
+    window_moved: Notify,
     /// The session was alive after this time since the boot.
     pub(super) confirmed: Mutex<std::time::Duration>,
     /// The cluster knows that this is the session of a mount.
@@ -81,8 +81,8 @@ impl Session {
     pub(super) fn new(id: SessionId) -> Arc<Session> {
         Arc::new(Session {
             id,
-            window: Mutex::new(Window::new()),
-            slid: Notify::new(),
+            window: Mutex::new(SequenceWindow::new()),
+            window_moved: Notify::new(),
             confirmed: Mutex::default(),
             is_registered: AtomicBool::new(false),
             front: Default::default(),
@@ -90,14 +90,14 @@ impl Session {
     }
 
     /// Take a sequence number, waiting until the window has space. `None`: not in time.
-    pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<Ticket> {
+    pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<SequenceGuard> {
         let _front = timeout_at(deadline.into(), self.front.lock()).await.ok()?;
         loop {
-            let slid = self.slid.notified();
-            if let Some(ticket) = self.try_begin() {
-                return Some(ticket);
+            let window_moved = self.window_moved.notified();
+            if let Some(guard) = self.try_begin() {
+                return Some(guard);
             }
-            timeout_at(deadline.into(), slid).await.ok()?;
+            timeout_at(deadline.into(), window_moved).await.ok()?;
         }
     }
 
@@ -105,42 +105,42 @@ impl Session {
         Sequence(self.window.lock().first_outstanding())
     }
 
-    fn try_begin(self: &Arc<Session>) -> Option<Ticket> {
+    fn try_begin(self: &Arc<Session>) -> Option<SequenceGuard> {
         let mut window = self.window.lock();
         let sequence = window.begin()?;
         let first_outstanding = Sequence(window.first_outstanding());
-        Some(Ticket { session: self.clone(), sequence: Sequence(sequence), first_outstanding, settled: false })
+        Some(SequenceGuard { session: self.clone(), sequence: Sequence(sequence), first_outstanding, settled: false })
     }
 
     /// Wait until no command that has been given up so far can be executed after a later one. `None`: not in time.
-    pub(super) async fn pass_unknown(&self, deadline: Instant) -> Option<()> {
+    pub(super) async fn wait_past_given_up(&self, deadline: Instant) -> Option<()> {
         let given_up = self.window.lock().given_up;
         loop {
-            let slid = self.slid.notified();
+            let window_moved = self.window_moved.notified();
             if self.window.lock().first_outstanding() > given_up {
                 return Some(());
             }
-            timeout_at(deadline.into(), slid).await.ok()?;
+            timeout_at(deadline.into(), window_moved).await.ok()?;
         }
     }
 }
 
 /// A sequence number in use. Dropping it gives the number up, unless it is settled.
-pub(super) struct Ticket {
+pub(super) struct SequenceGuard {
     session: Arc<Session>,
     sequence: Sequence,
     first_outstanding: Sequence,
     settled: bool,
 }
 
-impl Ticket {
+impl SequenceGuard {
     /// The request was executed, or certainly will not be.
-    pub(super) fn settled(mut self) {
+    pub(super) fn settle(mut self) {
         self.settled = true;
     }
 
     pub(super) fn request(&self, credentials: Credentials, command: Command) -> Request {
-        let Ticket { session, sequence, first_outstanding, .. } = self;
+        let SequenceGuard { session, sequence, first_outstanding, .. } = self;
         Request {
             session: session.id,
             sequence: *sequence,
@@ -151,10 +151,10 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for SequenceGuard {
     fn drop(&mut self) {
         self.session.window.lock().finish(self.sequence.0, self.settled);
-        self.session.slid.notify_waiters();
+        self.session.window_moved.notify_waiters();
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
         fn the_first_outstanding_is_exact_and_never_falls_and_the_window_is_bounded(
             steps in proptest::collection::vec(proptest::option::weighted(0.45, any::<prop::sample::Index>()), 1..6000)
         ) {
-            let (mut window, mut out, mut before) = (Window::new(), Vec::<u64>::new(), 0);
+            let (mut window, mut out, mut before) = (SequenceWindow::new(), Vec::<u64>::new(), 0);
             for step in steps {
                 match step {
                     None => match window.begin() {
@@ -203,8 +203,8 @@ mod tests {
         let session = Session::new(SessionId(9));
         let oldest = session.begin(later()).await.unwrap();
         let mut rest = Vec::new();
-        while let Some(ticket) = session.try_begin() {
-            rest.push(ticket);
+        while let Some(guard) = session.try_begin() {
+            rest.push(guard);
         }
         assert_eq!(rest.len() as u64 + 1, WINDOW_MAX);
         rest.clear();
@@ -216,28 +216,28 @@ mod tests {
         });
         tokio::task::yield_now().await;
         drop(oldest);
-        let ticket = waiting.await.unwrap().unwrap();
-        let request = ticket.request(Credentials::default(), Command::Tick);
+        let guard = waiting.await.unwrap().unwrap();
+        let request = guard.request(Credentials::default(), Command::Tick);
         assert_eq!((request.sequence.0, request.first_outstanding.0), (WINDOW_MAX + 1, WINDOW_MAX + 1));
     }
 
     #[tokio::test]
     async fn a_number_that_was_given_up_is_passed_once_the_lower_ones_are_done() {
         let session = Session::new(SessionId(9));
-        let mut tickets = Vec::new();
+        let mut guards = Vec::new();
         for _ in 0..4 {
-            tickets.push(session.begin(later()).await.unwrap());
+            guards.push(session.begin(later()).await.unwrap());
         }
-        tickets.remove(2).settled();
-        assert!(session.pass_unknown(Instant::now()).await.is_some(), "nothing was given up");
-        drop(tickets.remove(1));
-        assert!(session.pass_unknown(Instant::now()).await.is_none(), "a lower number is in use");
+        guards.remove(2).settle();
+        assert!(session.wait_past_given_up(Instant::now()).await.is_some(), "nothing was given up");
+        drop(guards.remove(1));
+        assert!(session.wait_past_given_up(Instant::now()).await.is_none(), "a lower number is in use");
         let waiting = tokio::spawn({
             let session = session.clone();
-            async move { session.pass_unknown(later()).await }
+            async move { session.wait_past_given_up(later()).await }
         });
         tokio::task::yield_now().await;
-        tickets.remove(0).settled();
+        guards.remove(0).settle();
         assert!(waiting.await.unwrap().is_some(), "the number above does not matter");
     }
 }

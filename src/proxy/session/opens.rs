@@ -11,15 +11,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const ANSWERED_MAX: usize = 65_536;
 
 #[derive(Default)]
-pub(crate) struct Opens {
+pub(crate) struct OpenInodes {
     counts: BTreeMap<Ino, u32>,
-    /// The orphans among these that the cluster has asked about since the last call of [`Opens::asked`].
+    /// The orphans among these that the cluster has asked about since the last call of [`OpenInodes::asked`].
     asked: BTreeSet<Ino>,
     answered: BTreeSet<Ino>,
     oldest_answers: VecDeque<Ino>,
 }
 
-impl Opens {
+impl OpenInodes {
     /// Count a use. `false`: this orphan was reported as not in use, so it counts as deleted.
     pub(crate) fn opened(&mut self, ino: Ino) -> bool {
         if self.answered.contains(&ino) {
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn an_orphan_cannot_be_opened_after_it_was_reported_as_not_in_use() {
-        let (mut opens, held, free) = (Opens::default(), Ino(5), Ino(6));
+        let (mut opens, held, free) = (OpenInodes::default(), Ino(5), Ino(6));
         assert!(opens.opened(held) && opens.opened(held) && opens.opened(free));
         opens.closed(held);
         opens.closed(free);

@@ -1,7 +1,7 @@
 //! The parts of a proxy, and how it submits a command in its session.
 
 use super::current::CurrentSession;
-use super::opens::Opens;
+use super::opens::OpenInodes;
 use crate::client::Client;
 use crate::client::cache::Cache;
 use bytes::Bytes;
@@ -24,10 +24,10 @@ const COMMAND_BYTES: usize = 1024;
 
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
 
-pub(crate) struct Shared {
+pub(crate) struct ProxyParts {
     pub(crate) client: Client,
     pub(crate) current: CurrentSession,
-    pub(crate) opens: Mutex<Opens>,
+    pub(crate) opens: Mutex<OpenInodes>,
     /// Set if this proxy keeps answers.
     pub(crate) cache: OnceLock<Arc<Cache>>,
     /// The cluster has asked about orphans.
@@ -41,13 +41,13 @@ pub(crate) struct Shared {
     in_flight: Semaphore,
 }
 
-impl Shared {
-    pub(crate) fn new(client: Client, label: &str) -> Shared {
+impl ProxyParts {
+    pub(crate) fn new(client: Client, label: &str) -> ProxyParts {
         let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
         let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let (open_files, peeks_own_changes) = (OnceLock::new(), AtomicBool::new(false));
         let is_active = AtomicBool::new(true);
-        Shared {
+        ProxyParts {
             client,
             current,
             opens,
@@ -97,10 +97,10 @@ impl Shared {
             return Err(Refusal::SessionEnded.into());
         }
         if is_about_locks(command) {
-            session.pass_unknown(deadline).await.ok_or(Failure::NoMajority)?;
+            session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
-        let ticket = session.begin(deadline).await.ok_or(Failure::Backlog)?;
-        let request = ticket.request(credentials, command.clone());
+        let guard = session.begin(deadline).await.ok_or(Failure::Backlog)?;
+        let request = guard.request(credentials, command.clone());
         let change = self.cache.get().map(|cache| cache.begin_change(&request));
         let sent = since_boot();
         let executed = self.client.submit(&request, body, deadline).await;
@@ -113,7 +113,7 @@ impl Shared {
         if let (Some(change), Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed)) =
             (change, &executed)
         {
-            change.settled();
+            change.settle();
         }
         let result = match executed {
             Ok(Executed { outcome: Err(Refusal::SessionEnded), uncertain }) => {
@@ -141,7 +141,7 @@ impl Shared {
         }
         // Otherwise the command was executed, or certainly will not be.
         if !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_))) {
-            ticket.settled();
+            guard.settle();
         }
         let is_visible = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
         if is_visible && matches!(result, Ok(_) | Err(Failure::Refused(_))) && self.peeks_own_changes.load(Relaxed) {

@@ -90,7 +90,7 @@ impl Cache {
 
     /// What is kept under this key, unless more than own writes has changed its file.
     fn at_most_written(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
-        self.kept.get(key).filter(|copy| lease.changes.are_at_most_written(&copy.dependencies, copy.asked))
+        self.entries.get(key).filter(|copy| lease.changes.are_at_most_written(&copy.dependencies, copy.asked))
     }
 
     /// The range to fetch for a read that the cache cannot answer.
@@ -112,7 +112,7 @@ impl Cache {
             // The program begins a file, or comes from the piece before.
             _ if range.offset <= number * PIECE_BYTES && (number == 0 || has_piece(number - 1)) => true,
             // No other client has changed the file between two misses, and the piece will stay until the rest is read.
-            Some(Value::Miss { file_bytes, .. }) => *file_bytes <= self.kept.capacity() / 2,
+            Some(Value::Miss { file_bytes, .. }) => *file_bytes <= self.entries.capacity() / 2,
             _ => false,
         }
     }
@@ -121,7 +121,7 @@ impl Cache {
     pub(crate) fn keep_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
         let dependencies = Arc::<[Object]>::from(objects);
         let keep = |key, value| {
-            self.kept.insert(key, Arc::new(Cached { asked: fill.asked, dependencies: dependencies.clone(), value }));
+            self.entries.insert(key, Arc::new(Cached { asked: fill.asked, dependencies: dependencies.clone(), value }));
         };
         // A slice would keep the whole response in memory after the other pieces are evicted.
         let copy = |bytes| Value::Bytes(head, Bytes::copy_from_slice(bytes));

@@ -42,7 +42,7 @@ impl Rig {
     fn tell_of_change(&self) {
         let invalidation = Invalidation { through: 0, objects: Some(vec![Object::Inode(FILE)]) };
         let renewal = Renewal { invalidation, lease_us: 3_600_000_000 };
-        assert!(self.cache.take(([127, 0, 0, 1], 1).into(), &renewal, Instant::now(), false));
+        assert!(self.cache.apply_renewal(([127, 0, 0, 1], 1).into(), &renewal, Instant::now(), false));
     }
 
     fn head(&self) -> Head {
@@ -61,7 +61,7 @@ impl Rig {
             return None;
         }
         let range = self.cache.range_to_fetch(range);
-        Some(Response { fill: self.cache.ask()?, range, head: self.head(), bytes: self.bytes(range).to_vec() })
+        Some(Response { fill: self.cache.begin_fill()?, range, head: self.head(), bytes: self.bytes(range).to_vec() })
     }
 
     fn receive(&mut self, response: Option<Response>) {
