@@ -10,9 +10,10 @@ pub const KIND_FIRST: u8 = 64;
 pub(crate) const KIND_REQUEST: u8 = KIND_FIRST;
 pub(crate) const KIND_RESPONSE: u8 = KIND_FIRST + 1;
 
-/// The longest time that a node works on one request, whatever its sender grants.
+/// The longest time that a node works on one request, even if the sender allows more.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// Decode the header of a message that must be of this kind. `what` names the message in errors.
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, message: &Message, kind: u8) -> Result<T, CodecError> {
     if message.kind == kind {
         codec::decode(what, &message.header)

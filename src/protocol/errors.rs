@@ -1,4 +1,7 @@
-//! Why one try of a request has failed, and why a whole call has.
+//! The errors of requests.
+//!
+//! A *try* sends a request to one node, once, and fails with a [`TryError`]. A *call* repeats tries until its deadline,
+//! and fails with a [`Failure`].
 
 use keelfs_fs::Refusal;
 use keelfs_net::NodeId;
@@ -11,7 +14,7 @@ pub enum Failure {
     /// The state machine refused the command or query. The refusal is the same on all nodes.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No majority within the time. A command was not proposed and will not be executed.
+    /// No majority has answered in time. A command was not proposed, and will not be executed.
     #[error("no majority answered in time: nothing was changed")]
     NoMajority,
     /// The command may have been executed, or may still be.
@@ -23,7 +26,8 @@ pub enum Failure {
     /// The node of this process has stopped or is stopping.
     #[error("keelfs has stopped: {0}")]
     Stopped(String),
-    /// The cluster works, but a client that writes behind has not returned an inode. A command will not be executed.
+    /// The cluster works, but the call needs an inode that a client with write-behind has not returned in time. A command
+    /// will not be executed.
     #[error("it is delegated to a mount with write-behind, which has not returned it in time: nothing was changed")]
     Borrowed,
     /// The call has waited behind earlier changes of this client, which are queued or in flight. A command will not be
@@ -35,7 +39,7 @@ pub enum Failure {
 /// The result of one try at one node: a refusal of the state machine is also an answer.
 pub type Tried<T> = Result<Result<T, Refusal>, TryError>;
 
-/// Why one try, at one node, had no result.
+/// Why one try, at one node, had no result. "Not done" means that this try has certainly not executed the request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TryError {
     /// Not done: the node does not lead. `leader`: the leader and its address, if they are known.
@@ -44,7 +48,7 @@ pub enum TryError {
     /// Not done: the node knows no leader, or no majority has confirmed its leader in time.
     #[error("no majority answers")]
     NoMajority,
-    /// It may have been done, or may still be.
+    /// The request may have been executed, or may still be.
     #[error("the outcome is unknown")]
     Unknown,
     /// The data exists, but the node could not get an intact copy.
@@ -53,25 +57,26 @@ pub enum TryError {
     /// The node runs an earlier release, which does not know the request.
     #[error("a node of an earlier release does not know this request")]
     Unsupported,
-    /// The key of this client does not allow the request.
+    /// The certificate of this client does not allow the request.
     #[error("the certificate of this client does not allow this")]
     Denied,
     /// The node has stopped or is stopping.
     #[error("the node has stopped: {why}")]
     Stopped { why: String },
-    /// Not done: a client that writes behind has not returned an inode yet. Every other node would wait for it too.
+    /// Not done: the request needs an inode that a client with write-behind has not returned yet. Every other node would
+    /// wait for that inode too.
     #[error("the file is delegated to a mount with write-behind")]
     Borrowed,
     /// Not done, although the cluster may have a majority. Another node may answer.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// Not done: the caller may have given the command up. Only the leader has this error.
+    /// Not done: the command is so old that its caller may have given up. Only the leader returns this error.
     #[error("the command is late")]
     Late,
 }
 
-/// Why one node cannot answer. The cause does not travel: the response is that for [`TryError::NoMajority`], after
-/// which clients of all releases try again.
+/// Why one node cannot answer. The client does not learn the cause: it gets the same response as for
+/// [`TryError::NoMajority`], after which clients of all releases try again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     #[error("the node or its leader cannot be reached")]

@@ -1,4 +1,8 @@
 //! Connections to nodes, kept open while they are used.
+//!
+//! The messages on one connection wait behind each other. For example, the renewal of a lease would come too late behind
+//! megabytes of a file. So a process has a separate connection to a node for each [`ConnectionKind`]. Each function here
+//! makes one try, and never repeats a request.
 
 use crate::errors::{TryError, Unavailable};
 use crate::request::{Call, Request};
@@ -16,25 +20,28 @@ use tokio_util::sync::CancellationToken;
 
 /// Larger bodies use a connection of their own, so that they do not delay small requests.
 const SMALL_BYTES: usize = 32 << 10;
-/// Connections kept open at one time: six to each of some nodes.
+/// The most connections that are kept open: one of each of the six kinds to 16 nodes.
 const LINKS_MAX: usize = 96;
 
-/// The connection that a request uses.
+/// Which of the connections to a node a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectionKind {
-    /// Read indexes.
+    /// For a node's requests for a read index.
     Confirm,
-    /// What a client that keeps answers has to drop, and probes.
+    /// For the renewals of a client's lease, and for probes of whether a node answers.
     Renewal,
-    /// Requests that wait for events or locks.
+    /// For requests that wait for events or locks.
     Events,
-    /// Queued entries, for which requests on the other connections may wait.
+    /// For the queued entries of write-behind. Requests on the other connections may be waiting for these entries.
     Queue,
+    /// For other requests with little data.
     Small,
+    /// For other requests with much data.
     Bulk,
 }
 
 impl ConnectionKind {
+    /// The connection for an ordinary request with this body.
     pub fn of(body: &Bytes) -> ConnectionKind {
         if body.len() > SMALL_BYTES { ConnectionKind::Bulk } else { ConnectionKind::Small }
     }
@@ -46,34 +53,44 @@ pub struct Destination {
     pub address: SocketAddr,
     /// The node that must answer there. `None`: any node of the cluster.
     pub node: Option<NodeId>,
+    /// Which connection to that node is used.
     pub lane: ConnectionKind,
 }
 
+/// The open connections of a client or a node, and what their responses have said about the cluster.
 pub struct Links {
+    /// The identity that this process presents to nodes.
     pub own: Identity,
     open: Mutex<BTreeMap<Destination, Link>>,
+    /// Limits how often a failed handshake is logged.
     refusals: Repeated,
     /// The cluster time in the last response that had one.
     pub heard: Mutex<Option<ClusterTime>>,
-    /// Cancelled when a node has said that its cluster replaces ours.
+    /// Cancelled when a node has said that `keelfs recover` has replaced our cluster with the node's cluster.
     pub superseded: CancellationToken,
 }
 
 impl Links {
     pub fn new(own: Identity) -> Links {
-        let (open, refusals, heard, superseded) = Default::default();
-        Links { own, open, refusals, heard, superseded }
+        Links {
+            own,
+            open: Mutex::default(),
+            refusals: Repeated::default(),
+            heard: Mutex::default(),
+            superseded: CancellationToken::default(),
+        }
     }
 
-    pub fn link(&self, to: To) -> Link {
+    /// The connection to this destination. It is created if it does not exist yet.
+    pub fn link(&self, to: Destination) -> Link {
         let mut open = self.open.lock();
         if open.len() >= LINKS_MAX {
             // The members have changed many times. Calls in flight keep their connections.
             open.clear();
         }
         let purpose = if to.lane == ConnectionKind::Confirm { Purpose::Control } else { Purpose::Client };
-        let new = || Link::new(self.own.clone(), to.address, to.node, purpose);
-        open.entry(to).or_insert_with(new).clone()
+        let connect = || Link::new(self.own.clone(), to.address, to.node, purpose);
+        open.entry(to).or_insert_with(connect).clone()
     }
 
     /// Send one request, and wait for the response with its body.
@@ -87,13 +104,24 @@ impl Links {
         Box::pin(self.exchange(to, request, deadline))
     }
 
-    async fn exchange(&self, to: Destination, request: Message, deadline: Instant) -> Result<(Response, Bytes), NetError> {
-        let response = self.link(to).call(request, deadline).await;
-        if response.as_ref().is_err_and(NetError::is_superseded) {
-            self.superseded.cancel();
-        }
-        let response = response.inspect_err(|e| tracing::debug!("a request failed: {e}"))?;
-        // A response that cannot be decoded is of a later release: the request has arrived.
+    async fn exchange(
+        &self,
+        to: Destination,
+        request: Message,
+        deadline: Instant,
+    ) -> Result<(Response, Bytes), NetError> {
+        let response = match self.link(to).call(request, deadline).await {
+            Ok(response) => response,
+            Err(e) => {
+                if e.is_superseded() {
+                    self.superseded.cancel();
+                }
+                tracing::debug!("a request failed: {e}");
+                return Err(e);
+            }
+        };
+
+        // A response that cannot be decoded comes from a later release. The request has arrived, so its outcome is unknown.
         let decoded = Response::from_message(&response).unwrap_or_else(|e| {
             tracing::warn!("cannot decode the response of {}: {e}", to.address);
             Response::Unknown
@@ -116,6 +144,8 @@ impl Links {
         Ok((C::from_response(response)?, body))
     }
 
+    /// As [`Links::call`], but encodes the request, and turns an error of the connection into a [`TryError`]. The kinds
+    /// of requests that have their own connection use it, whatever `to` says.
     #[inline(never)]
     pub fn send(
         &self,
@@ -135,22 +165,28 @@ impl Links {
                 Ok(response) => Ok(response),
                 Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
                 Err(error) => {
-                    // Waiting does not help, and the programs on a mount get only an error number.
-                    if self.own.node.is_none() {
-                        match &error {
-                            NetError::Handshake { why, .. } => self.refusals.warn(why, &error),
-                            NetError::CertificateDate { .. } => self.refusals.warn("date", &error),
-                            _ => {}
-                        }
-                    }
+                    self.warn_client_of_refusal(&error);
                     Err(lost(&error))
                 }
             }
         })
     }
+
+    /// In a client, log why no connection could be set up. Retries do not mend a failed handshake or a wrong date of a
+    /// certificate, and the programs on a mount get only an error number.
+    fn warn_client_of_refusal(&self, error: &NetError) {
+        if self.own.node.is_some() {
+            return;
+        }
+        match error {
+            NetError::Handshake { why, .. } => self.refusals.warn(why, error),
+            NetError::CertificateDate { .. } => self.refusals.warn("date", error),
+            _ => {}
+        }
+    }
 }
 
-/// What is known of a request without a response.
+/// The error of a try that got no response. Its outcome is unknown, unless the request has certainly not arrived.
 pub fn lost(error: &NetError) -> TryError {
     if error.may_have_arrived() { TryError::Unknown } else { Unavailable::Unreachable.into() }
 }

@@ -7,6 +7,8 @@ use futures_util::future::BoxFuture;
 use keelfs_net::Identity;
 use std::net::SocketAddr;
 
+/// The node that runs in the process of a client.
+///
 /// Only the server implements this trait. The trait exists so that clients do not depend on the server, or on Raft.
 pub trait LocalNode: Send + Sync + 'static {
     fn identity(&self) -> &Identity;
@@ -14,6 +16,6 @@ pub trait LocalNode: Send + Sync + 'static {
     /// If this node is a witness: a node to ask instead.
     fn data_node(&self) -> Option<SocketAddr>;
 
-    /// Answer one request of a client, with the body of the response.
+    /// Answer one request of a client. Returns the response and its body.
     fn answer_client(&self, request: Request, body: Bytes) -> BoxFuture<'_, (Response, Bytes)>;
 }

@@ -8,15 +8,16 @@ use std::net::SocketAddr;
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// `HOST:PORT`, where the other members connect to it.
+    /// `HOST:PORT`, where the other members connect to this member.
     pub address: String,
-    /// For people; may be empty.
+    /// A name for people; may be empty.
     pub name: String,
-    /// For a learner.
+    /// If the member is a learner: the role that it gets once it has caught up.
     pub becomes: TargetRole,
 }
 
 impl Member {
+    /// A member without a name that is to become a voter.
     pub fn at(address: impl ToString) -> Member {
         Member { address: address.to_string(), name: String::new(), becomes: TargetRole::Voter }
     }
@@ -29,16 +30,16 @@ pub enum TargetRole {
     Voter,
     /// A voter that replaces this node. The old node is removed in the same step.
     Instead(NodeId),
-    /// It stays a learner until it is promoted.
+    /// The node stays a learner until it is promoted.
     Learner,
 }
 
 /// Which contents of files a node stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeKind {
-    /// All of them.
+    /// The node stores all contents.
     Data,
-    /// Those that too few data nodes have.
+    /// The node stores only the contents that too few data nodes have.
     Witness,
 }
 
@@ -51,7 +52,7 @@ pub enum MemberChange {
         name: String,
         becomes: TargetRole,
     },
-    /// Make a learner that has caught up a voter.
+    /// Give a vote to a learner that has caught up.
     Promote {
         node: NodeId,
     },
@@ -69,7 +70,8 @@ pub enum MemberChange {
         node: NodeId,
         place: NodeAddress,
     },
-    /// As `AddNamed`, with a kind. Without one, a node gets the kind of the node that it replaces, or is a data node.
+    /// As `AddNamed`, with the kind of the node. After `Add` or `AddNamed`, a node gets the kind of the node that it
+    /// replaces, or else is a data node.
     AddAs {
         place: NodeAddress,
         name: String,
@@ -98,22 +100,23 @@ pub enum MemberChanged {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub leader: Option<NodeId>,
-    /// The voters are changing: two sets of them count.
+    /// The voters are changing, so the old and the new set of voters both count.
     pub changing: bool,
     pub nodes: BTreeMap<NodeId, RosterEntry>,
 }
 
+/// What a node knows of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterEntry {
     pub member: Member,
     pub voter: bool,
-    /// The number of its last start that the cluster knows.
+    /// The number of the member's last start that the cluster knows.
     pub incarnation: Option<u64>,
-    /// The cluster knows that its log is durable up to this entry.
+    /// The cluster knows that the member's log is durable up to this index.
     pub holds: u64,
-    /// Entries of the leader's log that the node is not known to have. Only the leader knows this.
+    /// How many entries of the leader's log the member is not known to have. Only the leader knows this.
     pub lag: Option<u64>,
-    /// It has responded recently. Only the leader knows this.
+    /// Whether the member has responded recently. Only the leader knows this.
     pub answers: Option<bool>,
 }
 
@@ -121,7 +124,7 @@ pub struct RosterEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureTolerance {
     pub voters: usize,
-    /// So many of the voters that respond may fail before the majority is lost.
+    /// How many of the responding voters may fail without a loss of the majority.
     pub may_fail: usize,
     /// Voters that do not respond.
     pub silent: Vec<NodeId>,
@@ -130,11 +133,18 @@ pub struct FailureTolerance {
 impl Roster {
     /// `None`: this roster is not the leader's. Only the leader knows which nodes respond.
     pub fn failure_tolerance(&self) -> Option<FailureTolerance> {
-        let voters = self.nodes.iter().filter(|(_, entry)| entry.voter);
-        let answers: Vec<_> = voters.map(|(node, entry)| Some((*node, entry.answers?))).collect::<Option<_>>()?;
-        let silent: Vec<_> = answers.iter().filter(|(_, answers)| !answers).map(|(node, _)| *node).collect();
-        let voters = answers.len();
-        let may_fail = (voters - silent.len()).saturating_sub(voters / 2 + 1);
+        let mut voters: usize = 0;
+        let mut silent = Vec::new();
+        for (node, entry) in self.nodes.iter().filter(|(_, entry)| entry.voter) {
+            voters += 1;
+            let has_responded = entry.answers?;
+            if !has_responded {
+                silent.push(*node);
+            }
+        }
+
+        let majority = voters / 2 + 1;
+        let may_fail = (voters - silent.len()).saturating_sub(majority);
         Some(FailureTolerance { voters, may_fail, silent })
     }
 }

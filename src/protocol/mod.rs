@@ -1,10 +1,15 @@
 //! Requests and responses between clients and nodes. A node also uses them to pass a request on to the leader.
 //!
-//! Each request has a type of its own, and [`Call`] ties it to the type of its response. Both are encoded as the header
-//! of a message, data bytes are the message's body. A deadline travels as the milliseconds that are left, because
-//! clocks differ.
+//! A message has a header and a body. The header is the encoded request or response, and the body has the data, such as
+//! the bytes of a file. Each request has a type of its own, and [`Call`] ties it to the type of its response. For
+//! example, a client sends [`ReadFile`] with a range of a file. The node responds with [`Response::Contents`], which has
+//! the version and the size of the file, and puts the bytes into the body.
 //!
-//! Nodes and clients of different releases work together: the order of requests, responses and their fields is fixed.
+//! Invariants:
+//!
+//! * Nodes and clients of different releases work together. So the order of requests, responses and their fields is
+//!   fixed, and new requests and responses are added at the end.
+//! * A deadline travels as the milliseconds that are left (`wait_ms`), because the clocks of machines differ.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -39,7 +44,7 @@ pub use status::*;
 pub use submit::*;
 pub use values::*;
 
-/// For fuzz tests: whether this is a request or a response of this protocol.
+/// For fuzz tests: whether the message is a request or a response of this protocol.
 #[doc(hidden)]
 pub fn fuzz_message(message: &keelfs_net::Message) -> bool {
     Request::from_message(message).is_ok() || Response::from_message(message).is_ok()

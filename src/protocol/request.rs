@@ -1,4 +1,12 @@
 //! The requests to a node, each with the type of its response.
+//!
+//! The macro `requests!` has one line for each request. For example, `GetClock {} -> Clock(u64)` defines the struct
+//! [`GetClock`], the variant `Request::GetClock`, and a [`Call`] that takes the `u64` out of `Response::Clock`. In all
+//! requests, `wait_ms` is the time that the node may take.
+//!
+//! The fields of a released request cannot change. So a later addition is a new request that wraps the old one:
+//! [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`HolderRead`] adds a session. A node unwraps them
+//! first, with [`Request::without_time`] and [`Request::without_holder`].
 
 use crate::envelope::{KIND_REQUEST, decode};
 use crate::errors::TryError;
@@ -22,14 +30,15 @@ use uuid::Uuid;
 
 /// The most bytes that one response to [`ReadFile`] contains.
 pub const READ_BYTES_MAX: u32 = FRAME_BODY_BYTES_MAX as u32 / 2;
-/// A report of the activity has a label and a profile for each client, and the paths.
+/// The most bytes of a response to [`GetActivity`], which has a label and a profile for each client, and the paths.
 const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX * PATH_BYTES_MAX;
-/// The most files that a mount reports as open, and the most mounts whose reports a node collects.
+/// The most files that a mount reports as open.
 pub const OPEN_FILES_MAX: usize = 4096;
+/// The most mounts whose reports of open files a node collects.
 pub const REPORTING_MOUNTS_MAX: usize = 64;
-/// The most inodes that name the place of deleted files.
+/// The most inodes in the [`fs::FormerPlace`] of a [`GetUsersOfDeleted`].
 const FORMER_INODES_MAX: usize = 8;
-/// The rest of a response, beside the data that was asked for.
+/// The most bytes that a response needs in addition to the requested data.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 256;
 
 const _: () = assert!(BODY_BYTES_MAX <= READ_BYTES_MAX as usize);
@@ -37,15 +46,18 @@ const _: () = assert!(BODY_BYTES_MAX <= READ_BYTES_MAX as usize);
 /// A request, and the type of its response.
 pub trait Call: Into<Request> + Send {
     type Response: Send;
-    /// It is a client's command.
+    /// Whether the request carries a client's command.
     const IS_COMMAND: bool = false;
 
-    /// Whether this is what nodes of all releases answer to a command whose body they do not have.
+    /// Whether the response may mean that the leader lacks the body of the command (see
+    /// [`BODY_DROPPED`](crate::BODY_DROPPED)).
     fn may_lack_body(_: &Self::Response) -> bool {
         false
     }
 
+    /// For the client: take the result out of a response.
     fn from_response(response: Response) -> Result<Self::Response, TryError>;
+    /// For the node: put a result into a response.
     fn to_response(result: Result<Self::Response, TryError>) -> Response;
 }
 
@@ -93,10 +105,11 @@ macro_rules! requests {
             $($name,)*
         }
 
+        /// The names of all types of requests.
         pub const REQUEST_TYPES: &[&str] = &[$(stringify!($name),)*];
 
         impl Request {
-            /// The position of its type in [`REQUEST_TYPES`].
+            /// The position of this request's type in [`REQUEST_TYPES`].
             pub fn position(&self) -> usize {
                 match self {
                     $(Request::$name(_) => RequestType::$name as usize,)*
@@ -109,90 +122,102 @@ macro_rules! requests {
 requests! {
     /// From a node to the leader: propose this command. Its data is the message's body.
     Propose { request: fs::Request, wait_ms: u32 } -> Outcome(Outcome);
-    /// From a client: have this command proposed by whichever node leads.
+    /// From a client: have this command proposed by whichever node leads. Its [`Call`] is in `submit.rs`.
     Submit { request: fs::Request, wait_ms: u32 };
-    /// From a node to the leader: a log index at or above all that has completed.
+    /// From a node to the leader: get a log index at or above that of every completed change.
     ReadIndex { wait_ms: u32 } -> Index(LogIndex);
+    /// Run a query on the node's state.
     RunQuery { query: Query, freshness: Freshness, wait_ms: u32 } -> Answer(Result<Answer, Refusal>);
-    /// The bytes are the body of the response.
+    /// Read a range of a file. The bytes are the body of the response.
     ReadFile { range: FileRange, freshness: Freshness, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
-    /// From node to node: a part of an entry's body that the sender's disk has lost. The bytes are the body of the
+    /// From node to node: get a part of an entry's body that the sender's disk has lost. The bytes are the body of the
     /// response.
     FetchBody { part: BodyPart } -> Body(());
+    /// Get the total and the free space of the cluster.
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
-    /// From a node to the leader: the bytes that a majority's disks have space for.
+    /// From a node to the leader: get the number of bytes that a majority's disks have space for.
     GetWritable {} -> Writable(u64);
-    /// Orphans above `after` about which the cluster asks this session, the first of them. The response has a body if the
-    /// node wants [`ReportOpenFiles`].
+    /// Get the next orphans, above the inode `after`, for which this session must report whether it uses them. If the
+    /// response has a body, the node also wants a [`ReportOpenFiles`].
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
-    /// The applied index, once it is above `seen`, or when the time is up.
+    /// Wait until the node's applied index is above `seen`, or the time is up. Returns that index.
     AwaitChange { seen: LogIndex, wait_ms: u32 } -> Index(LogIndex);
     GetStatus {} -> Status(Box<NodeStatus>);
-    /// The state's hash right after this entry, once it is applied. `None`: not applied in time, or no longer known.
+    /// Get the state's hash right after this entry. `None`: the entry was not applied in time, or its hash is no longer
+    /// known.
     GetHash { index: LogIndex, wait_ms: u32 } -> Hash(Option<u128>);
+    /// Get the addresses of the members.
     GetMembers {} -> Members(BTreeMap<NodeId, SocketAddr>);
-    /// The body of the response has the ids of the witnesses (u64, little endian).
+    /// Get the membership. The body of the response has the ids of the witnesses (u64, little endian).
     GetRoster {} -> Roster(Box<Roster>);
-    /// To the leader. `Err`: refused, with the reason; nothing was changed.
+    /// To the leader: change the membership. `Err` has the reason of a refusal; nothing was changed then.
     ChangeMembers { change: MemberChange, wait_ms: u32 } -> MembersChanged(Result<MemberChanged, String>);
     /// Test every invariant of the node's state. Returns the first one that does not hold.
     CheckState {} -> Checked(Option<String>);
-    /// Read and verify all that the node stores. Returns the number of the pass; `None`: too many are waiting. The
-    /// node's status shows the progress and the result.
+    /// Read and verify all that the node stores. Returns the number of the pass; `None`: too many passes are waiting.
+    /// The node's status shows the progress and the result.
     StartScrub { repair: bool } -> Scrubbing(Option<u64>);
-    /// Whether a program at this address answers with this word. `Err`: it does not, and why.
+    /// Test whether the node reaches a program at this address that answers with `token`. `Err` says why not.
     TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
     /// As `ReadIndex`, after a majority has confirmed that the node leads.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
-    /// From a client that keeps answers: it has dropped what entries up to `dropped` touch; `None`: it keeps nothing.
+    /// From a client with a cache: begin or renew the lease that has the number `client`. The client confirms that it has
+    /// dropped what the entries up to `dropped` touch. `None` gives the lease back.
     RenewLease { client: u64, dropped: Option<u64> } -> Renewal(Renewal);
-    /// As `RunQuery`, for a client that keeps answers.
+    /// As `RunQuery`, for a client that wants to cache the answer.
     LeasedQuery { query: Query, wait_ms: u32 } -> LeasedAnswer(Box<LeasedAnswer>);
-    /// As `ReadFile`, for a client that keeps answers.
+    /// As `ReadFile`, for a client that wants to cache the bytes.
     LeasedRead { range: FileRange, wait_ms: u32 } -> LeasedContents(Result<LeasedHead, Refusal>);
-    /// The node's wall clock, in nanoseconds since 1970.
+    /// Get the node's wall clock, in nanoseconds since 1970.
     GetClock {} -> Clock(u64);
-    /// The node's metrics, in the text format of Prometheus.
+    /// Get the node's metrics, in the text format of Prometheus.
     GetMetrics {} -> Metrics(String);
-    /// From a backup: keep the current state of this node, and return its index. `None`: the node keeps too many.
+    /// From a backup: keep the node's current state as a view, and return its index. `None`: the node has too many views.
     KeepView { wait_ms: u32 } -> View(Option<LogIndex>);
-    /// The backup no longer needs the state at this index.
+    /// From a backup: the view at this index is no longer needed.
     EndView { at: LogIndex } -> View(Option<LogIndex>);
-    /// As `RunQuery`, on a state that the node keeps. Refused as `SessionEnded` if it no longer does.
+    /// As `RunQuery`, on a view. Refused as `SessionEnded` if the node no longer keeps the view.
     QueryView { at: LogIndex, query: Query } -> Answer(Result<Answer, Refusal>);
-    /// As `ReadFile`, from a state that the node keeps.
+    /// As `ReadFile`, from a view.
     ReadView { at: LogIndex, range: FileRange, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
-    /// From a client with a lease: it need not be told about the commands of its session, from this one on.
+    /// From a client with a lease: the client needs no invalidations for the commands of its own session, from the
+    /// sequence number `first` on.
     NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
-    /// The events at or below a path after an entry; `None`: after the newest one. Without those that the kernel of
-    /// `except` has raised. The node waits for some for half of the time.
+    /// Get the events at or below a path that follow the entry `after` (`None`: the newest entry). The events of the
+    /// session `except` are left out, because its kernel has raised them. If there are no events, the node waits for half
+    /// of `wait_ms`.
     AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
-    /// The newest format of the state that the node reads.
+    /// Get the newest format of the state that the node can read.
     GetFormat {} -> Format(u32);
-    /// From a client that has `heard` of this cluster time. The command is not proposed if it comes late.
+    /// A `Submit` with the newest cluster time that the client has `heard` of. If that time is too old, the command is
+    /// *late*, and is not proposed.
     TimelySubmit { submit: Submit, heard: ClusterTime };
-    /// The same from a node to the leader.
+    /// A `Propose` with the time of a `TimelySubmit`.
     TimelyPropose { propose: Propose, heard: ClusterTime };
-    /// From a client that writes behind, and from its node to the leader: propose these entries in order. Their bodies
-    /// follow each other in that of the message. Without entries, the node answers from its own state.
+    /// From a client with write-behind, and from its node to the leader: propose these entries of the client's queue in
+    /// order. The body of the message is the concatenation of their bodies. Without entries, the node reports the
+    /// client's delegation from its own state.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<Receipt>, Refusal>);
-    /// A read that does not recall the delegation of this session.
+    /// A query or a read from the holder of a delegation. It does not recall the delegation of the session `holder`.
     HolderRead { holder: SessionId, read: Read };
-    /// The mounts, and the changes of the last seconds, as far as this node has applied them.
+    /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.
     GetActivity {} -> Activity(fs::Activity);
-    /// The labels of the mounts that may still use files which were deleted at this place.
+    /// Get the labels of the mounts that may still use files which were deleted in this part of the tree.
     GetUsersOfDeleted { place: fs::FormerPlace, wait_ms: u32 } -> Labels(Vec<String>);
     /// Ask the mounts that use this node which files are open. Takes two seconds.
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
-    /// The answer of a mount.
+    /// From a mount: its open files, for a running `ListOpenFiles`.
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
-    /// Whether the session [may rest](fs::State::may_rest), by a state that is not older than `heard`.
+    /// From an idle mount: ask whether its session [holds nothing](fs::State::may_rest), and so may be renewed seldom. A
+    /// node whose state is older than `heard` says no.
     MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
-    /// The [waiting requests](fs::State::lock_waits) of a session, as soon as their hash is another one, or the time is up.
+    /// Get the [waiting lock requests](fs::State::lock_waits) of a session and their hash, as soon as the hash differs
+    /// from `seen`, or the time is up.
     AwaitLocks { session: SessionId, seen: u128, count_max: u16, wait_ms: u32 } -> LockWaits((Vec<fs::LockWait>, u128));
 }
 
+/// The requests that a [`HolderRead`] can wrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
     Query(RunQuery),
@@ -210,7 +235,7 @@ impl Request {
         decode("request", message, KIND_REQUEST)
     }
 
-    /// A timely request as the plain one, and its time.
+    /// Unwrap a [`TimelySubmit`] or a [`TimelyPropose`] into the inner request and the time. Other requests have no time.
     pub fn without_time(self) -> (Request, Option<ClusterTime>) {
         match self {
             Request::TimelySubmit(TimelySubmit { submit, heard }) => (submit.into(), Some(heard)),
@@ -219,10 +244,13 @@ impl Request {
         }
     }
 
-    /// This request from the holder of a delegation; 0: from any other client.
+    /// Wrap a query or a read in a [`HolderRead`]. Other requests stay as they are, and so do all requests if `holder` is
+    /// 0.
     pub fn with_holder(self, holder: SessionId) -> Request {
+        if holder == SessionId(0) {
+            return self;
+        }
         let read = match self {
-            _ if holder == SessionId(0) => return self,
             Request::RunQuery(read) => Read::Query(read),
             Request::ReadFile(read) => Read::File(read),
             Request::LeasedQuery(read) => Read::LeasedQuery(read),
@@ -232,6 +260,7 @@ impl Request {
         HolderRead { holder, read }.into()
     }
 
+    /// Unwrap a [`HolderRead`] into the inner request and the holder. The holder of any other request is 0.
     pub fn without_holder(self) -> (Request, SessionId) {
         let Request::HolderRead(HolderRead { holder, read }) = self else { return (self, SessionId(0)) };
         match read {
@@ -242,7 +271,7 @@ impl Request {
         }
     }
 
-    /// Whether nodes of earlier releases refuse it as a whole.
+    /// Whether nodes of earlier releases may be unable to decode this request, and so refuse the whole message.
     pub fn is_new(&self) -> bool {
         match self {
             Request::Submit(submit) | Request::TimelySubmit(TimelySubmit { submit, .. }) => {
@@ -253,7 +282,7 @@ impl Request {
                 *freshness == Freshness::Confirmed || query.is_newer_than_some_builds()
             }
             Request::ReadFile(ReadFile { freshness, .. }) => *freshness == Freshness::Confirmed,
-            // The first release for which this matters does not know these and the later ones.
+            // The oldest release that matters here knows only the types before `RenewLease`.
             _ => self.position() >= RequestType::RenewLease as usize,
         }
     }
@@ -261,7 +290,10 @@ impl Request {
     /// The most bytes that the response may have; 0 if it is always small.
     pub fn response_bytes(&self) -> usize {
         let data = match self {
-            Request::HolderRead(_) => return self.clone().without_holder().0.response_bytes(),
+            Request::HolderRead(_) => {
+                let (inner, _holder) = self.clone().without_holder();
+                return inner.response_bytes();
+            }
             Request::ReadFile(ReadFile { range, .. })
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
@@ -280,10 +312,11 @@ impl Request {
         data + RESPONSE_HEAD_BYTES
     }
 
-    /// Whether a node answers this request, with such a body. `Err`: no, and why.
+    /// Check that a node may answer this request with this body. `Err` has the reason for refusing the request.
     pub fn check(&self, body: &Bytes) -> Result<(), &'static str> {
         match self {
-            // Its answer has one piece for each extent of a file, however many. Nodes run it themselves, for one read.
+            // The answer to `Query::Content` has one piece for each extent, so its size has no bound. Only nodes run that
+            // query, for the range of one read.
             Request::RunQuery(RunQuery { query: Query::Content { .. }, .. })
             | Request::LeasedQuery(LeasedQuery { query: Query::Content { .. }, .. })
             | Request::QueryView(QueryView { query: Query::Content { .. }, .. }) => {
@@ -298,7 +331,10 @@ impl Request {
             Request::ReportOpenFiles(report) if report.files.len() > OPEN_FILES_MAX => Err("there are too many files"),
             Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
             Request::Flush(_) => Ok(()),
-            Request::HolderRead(_) => self.clone().without_holder().0.check(body),
+            Request::HolderRead(_) => {
+                let (inner, _holder) = self.clone().without_holder();
+                inner.check(body)
+            }
             _ if !body.is_empty() => Err("this request has no body"),
             _ => Ok(()),
         }

@@ -1,4 +1,9 @@
 //! The responses of a node, and how errors travel in them.
+//!
+//! A client of an earlier release cannot decode a variant that was added later, and would send its command again and
+//! again. So a node sends such a response in a *compatible form*: the header has the most similar older response, and
+//! the body has what is new. For example, the refusal `QuotaExceeded` travels as `NoSpace` with the body "quota
+//! exceeded". An old client ignores the body, and a new client restores the exact response.
 
 use crate::envelope::{KIND_RESPONSE, decode};
 use crate::errors::{Failure, TryError};
@@ -15,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The response of a node.
+/// The response of a node. The list of [requests](crate::Request) says which variant answers which request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     Outcome(Outcome),
@@ -29,6 +34,7 @@ pub enum Response {
     Index(LogIndex),
     Answer(Result<Answer, Refusal>),
     Contents(Result<Head, Refusal>),
+    /// Success without a value. Any data is in the body of the message.
     Body(()),
     Capacity(Capacity),
     Writable(u64),
@@ -62,16 +68,23 @@ pub enum Response {
 /// The response to [`Submit`](crate::Submit) on the wire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Submitted {
+    /// See [`Executed`](crate::Executed).
     Outcome { outcome: Outcome, uncertain: bool },
+    /// This try has certainly not proposed the command.
     NotProposed,
+    /// [`TryError::Unknown`]
     Unknown,
+    /// [`TryError::Stopped`]
     Stopped(String),
+    /// [`TryError::Borrowed`]
     Borrowed,
 }
 
 impl Response {
-    /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure,
-    /// because it would be too large at every node.
+    /// Encode this response, in its compatible form if it has one.
+    ///
+    /// A response that cannot be encoded becomes a refused message with the reason. A response that is too large becomes
+    /// a failure that clients do not retry, because it would be too large at every node.
     pub fn message(&self, body: Bytes) -> Message {
         match self.compatible_form() {
             Some((older, body)) => older.encode(body),
@@ -96,13 +109,17 @@ impl Response {
         Ok(older.restored_from(&message.body))
     }
 
-    /// Once all nodes know timely requests, the body of the response to a command is a committed cluster time.
+    /// The committed cluster time in the body of a response to a command. Nodes send that time once they all know
+    /// [`TimelySubmit`](crate::TimelySubmit).
     pub fn time(&self, body: &[u8]) -> Option<ClusterTime> {
-        let is_to_command = matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. });
-        body.try_into().ok().filter(|_| is_to_command).map(|time| ClusterTime(u64::from_le_bytes(time)))
+        if !matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. }) {
+            return None;
+        }
+        let bytes = body.try_into().ok()?;
+        Some(ClusterTime(u64::from_le_bytes(bytes)))
     }
 
-    /// The reason of a response that is not the one that its request should have.
+    /// The error that this response stands for, when it is not the variant that the request expects.
     pub(crate) fn into_error(self) -> TryError {
         match self {
             Response::NotLeader { leader } => TryError::NotLeader { leader },
@@ -137,13 +154,12 @@ impl From<TryError> for Response {
     }
 }
 
-/// What earlier releases cannot decode travels in the body, beside the older response that is most like it. Otherwise
-/// their clients would send a command again and again.
+/// The compatible forms of responses, which the first comment of this file explains.
 impl Response {
     const BORROWED: &[u8] = b"inode borrowed";
     const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
 
-    /// `None`: all releases know this response.
+    /// The response and the body to send instead of this response. `None`: all releases know this response.
     pub(crate) fn compatible_form(&self) -> Option<(Cow<'_, Response>, Bytes)> {
         let (older, body) = match *self {
             Response::Failed(Failure::Borrowed) => (Response::Failed(Failure::NoMajority), Self::BORROWED),
@@ -153,6 +169,7 @@ impl Response {
                 (Response::Submitted(Submitted::Outcome { outcome, uncertain }), Self::QUOTA_EXCEEDED)
             }
             Response::Receipt(Ok(ref receipt)) => {
+                // Earlier releases lack the field `answered`, so the header omits it.
                 let time = codec::encode("time", &receipt.answered).unwrap_or_default();
                 return Some((Cow::Borrowed(self), time.into()));
             }
@@ -161,6 +178,7 @@ impl Response {
         Some((Cow::Owned(older), Bytes::from_static(body)))
     }
 
+    /// The inverse of [`Response::compatible_form`]: the exact response, from the received response and its body.
     pub(crate) fn restored_from(mut self, body: &Bytes) -> Response {
         match (&mut self, &body[..]) {
             (Response::Failed(failure @ Failure::NoMajority), Self::BORROWED) => *failure = Failure::Borrowed,

@@ -22,10 +22,11 @@ pub enum Act {
     Die,
 }
 
-/// It remembers the requests that it received. At the end of its script it hangs.
+/// A node that does the next [`Act`] of its script for each request. After the end of the script, every request hangs.
 #[derive(Clone)]
 pub struct Scripted {
     pub script: Arc<Mutex<VecDeque<Act>>>,
+    /// The requests that have arrived, with their bodies.
     pub received: Arc<Mutex<Vec<(Request, Bytes)>>>,
     stop: CancellationToken,
 }
@@ -50,16 +51,18 @@ impl Handler for Scripted {
 }
 
 impl Scripted {
+    /// Start a node on a free local port. Returns its address, the node, and a guard that stops the node when dropped.
     pub async fn start(node: NodeId, acts: impl IntoIterator<Item = Act>) -> (SocketAddr, Scripted, DropGuard) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
-        let (script, received) = (Arc::new(Mutex::new(acts.into_iter().collect())), Arc::default());
-        let scripted = Scripted { script, received, stop: stop.clone() };
+        let script = Arc::new(Mutex::new(acts.into_iter().collect()));
+        let scripted = Scripted { script, received: Arc::default(), stop: stop.clone() };
         tokio::spawn(Server::run(listener, identity(node), Arc::new(scripted.clone()), stop.clone()));
         (address, scripted, stop.drop_guard())
     }
 
+    /// Wait until at least `count` requests have arrived.
     pub async fn has_received(&self, count: usize) {
         while self.received.lock().len() < count {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -67,6 +70,7 @@ impl Scripted {
     }
 }
 
+/// The identity of a node in the cluster of all scripted nodes.
 pub fn identity(node: NodeId) -> Identity {
     Identity { cluster: uuid::Uuid::from_u128(3), node: Some(node), start: Default::default(), keys: None }
 }

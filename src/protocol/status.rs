@@ -5,12 +5,13 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use uuid::Uuid;
 
+/// The status of a node's process, and of its replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub cluster: Uuid,
     pub node: NodeId,
     pub address: SocketAddr,
-    /// The process id on its machine.
+    /// The process id on the node's machine.
     pub pid: u32,
     /// The version of the program.
     pub version: String,
@@ -18,9 +19,9 @@ pub struct NodeStatus {
     pub incarnation: u64,
     /// A random number for this start.
     pub run: u64,
-    /// The index of the last entry that is committed and durable in its log.
+    /// The index of the last entry that is committed, and durable in the node's log.
     pub holds: u64,
-    /// Where the tree is mounted beside this node.
+    /// The mount points that belong to this node.
     pub mounts: Vec<String>,
     /// The address of the cs733 protocol, if the node serves it.
     pub cs733: Option<SocketAddr>,
@@ -34,11 +35,15 @@ pub struct ReplicaStatus {
     pub role: String,
     pub term: u64,
     pub leader: Option<NodeId>,
+    /// The index of the last entry in the log.
     pub last_log: u64,
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// Hexadecimal, at `applied`.
+    /// The hash of the state at `applied`, in hexadecimal.
     pub state_hash: String,
+    /// The index of the newest Raft snapshot.
     pub snapshot: u64,
+    /// The index of the last entry that Raft has purged.
     pub purged: u64,
     pub log_bytes: u64,
     pub compared: Comparison,
@@ -56,6 +61,7 @@ pub struct Comparison {
     pub index: u64,
     /// The voters with the same state as this node, including this node if it is a voter.
     pub agree: Vec<NodeId>,
+    /// The nodes with another state than this node.
     pub differ: Vec<NodeId>,
 }
 
@@ -73,15 +79,17 @@ pub struct ScrubStatus {
     /// How many parts were damaged or missing, and how many of them were repaired.
     pub damaged: u64,
     pub mended: u64,
-    /// The first ones.
+    /// The first of the damaged or missing parts.
     pub findings: Vec<Finding>,
 }
 
-/// A damaged or missing part.
+/// A part of the stored data that the scrub has found damaged or missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
+    /// A description of the part, for people.
     pub what: String,
-    /// The paths of files that refer to it.
+    /// The paths of files that refer to the part.
     pub files: Vec<String>,
+    /// Whether the part was repaired.
     pub mended: bool,
 }

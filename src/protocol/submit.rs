@@ -7,16 +7,19 @@ use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 
-/// The refusal of a late command that comes again without its body, if the leader no longer has that body. All releases
-/// send this value. No program sees it, because the client then sends the body again.
+/// The leader's refusal of a command whose body is missing.
+///
+/// After a command was refused as late, its client sends it again without the body, which the leader should have kept. If
+/// the leader no longer has the body, all releases respond with this refusal. No program sees the refusal, because the
+/// client then sends the body again.
 pub const BODY_DROPPED: Refusal = Refusal::Invalid;
 
-/// What became of a command.
+/// The result of a submitted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executed {
     pub outcome: Outcome,
-    /// An earlier try may have been executed too. A refusal that comes before the log then does not mean that nothing
-    /// was changed.
+    /// An earlier try of the same command may have been executed. If this try was refused before it reached the log, the
+    /// refusal therefore does not prove that nothing was changed.
     pub uncertain: bool,
 }
 
@@ -31,7 +34,8 @@ impl Executed {
     }
 
     pub fn with_exact_refusal(self, body: &Bytes) -> Executed {
-        Submit::from_response(Submit::to_response(Ok(self.clone())).restored_from(body)).unwrap_or(self)
+        let response = Submit::to_response(Ok(self.clone())).restored_from(body);
+        Submit::from_response(response).unwrap_or(self)
     }
 }
 
@@ -63,7 +67,7 @@ impl Call for Submit {
     }
 }
 
-/// A [`Submit`], with the time that its client has heard of, if any.
+/// A [`Submit`] becomes a [`TimelySubmit`] if its client has heard of a cluster time.
 impl From<(Submit, Option<ClusterTime>)> for Request {
     fn from((submit, heard): (Submit, Option<ClusterTime>)) -> Request {
         match heard {
@@ -73,6 +77,7 @@ impl From<(Submit, Option<ClusterTime>)> for Request {
     }
 }
 
+/// What a client sends for a command: a [`Submit`], and the newest cluster time that the client has heard of, if any.
 impl Call for (Submit, Option<ClusterTime>) {
     type Response = Executed;
     const IS_COMMAND: bool = true;
@@ -90,7 +95,7 @@ impl Call for (Submit, Option<ClusterTime>) {
     }
 }
 
-/// Refuse a body that does not belong to the command. The state machine checks everything else.
+/// Refuse a body that is too large, or whose length is not that of the command. The state machine checks everything else.
 pub fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
     match body.len() {
         bytes if bytes > BODY_BYTES_MAX => Err(Refusal::FileTooLarge),

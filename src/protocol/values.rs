@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Freshness {
-    /// It reflects every command that completed before the query began.
+    /// The answer reflects every command that completed before the query began.
     Linearizable,
-    /// It reflects what the node has applied, which may be old.
+    /// The answer reflects what the asked node has applied, which may be old.
     Nearest,
-    /// As `Linearizable`, and a majority confirms it.
+    /// As `Linearizable`, but without relying on leases: a majority confirms that the leader still leads.
     Confirmed,
 }
 
@@ -31,11 +31,12 @@ pub struct FileRange {
 }
 
 impl FileRange {
+    /// The offset after the last byte of the range.
     pub fn end(self) -> u64 {
         self.offset.saturating_add(self.length.into())
     }
 
-    /// How many of these bytes the file has.
+    /// How many bytes of this range lie before the end of the file.
     pub fn bytes_in(self, file: Head) -> usize {
         file.size.saturating_sub(self.offset).min(self.length.into()) as usize
     }
@@ -56,39 +57,43 @@ pub struct Capacity {
     pub free_bytes: u64,
 }
 
-/// What a client is to drop. `None`: all that it keeps.
+/// What a client with a lease must drop from its cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invalidation {
+    /// The client confirms the invalidation by sending this number as `dropped` in its next
+    /// [`RenewLease`](crate::RenewLease).
     pub through: u64,
+    /// The objects that log entries have touched. `None`: the client must drop everything.
     pub objects: Option<Vec<Object>>,
 }
 
-/// What a client that keeps answers has to drop, and how long it may keep the others.
+/// The renewal of a client's lease: which cached answers the client must drop, and how long it may keep the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
     pub invalidation: Invalidation,
-    /// Counted from when the client sent its request. 0: it may keep nothing.
+    /// The length of the lease, counted from when the client sent its request. 0: the client may cache nothing.
     pub lease_us: u64,
 }
 
-/// An answer, and whether the client may keep it.
+/// The answer to a query, with what a client needs to cache that answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasedAnswer {
     pub answer: Result<Answer, Refusal>,
-    /// The client may keep the answer until one of these objects is touched. `None`: it may not.
+    /// The client may cache the answer until one of these objects is touched. `None`: the answer must not be cached.
     pub dependencies: Option<Vec<Object>>,
     /// The inodes in the answer that have no extended attributes.
     pub without_xattrs: Vec<Ino>,
 }
 
-/// The same for the bytes of a file.
+/// The version and the size of a file that was read, with what a client needs to cache the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasedHead {
     pub head: Head,
+    /// The client may cache the bytes until one of these objects is touched. `None`: the bytes must not be cached.
     pub dependencies: Option<Vec<Object>>,
 }
 
-/// All events for one watcher, of whole entries.
+/// The next events for one watcher. The events of one log entry are never split between two responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
     pub events: Vec<Event>,
@@ -96,18 +101,19 @@ pub struct Events {
     pub through: LogIndex,
 }
 
-/// Why a node has no events after an entry.
+/// Why a node cannot return the events after the requested log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gap {
-    /// It has only those after this later entry.
+    /// The requested entry is too old: the node has only the events after the entry `oldest`.
     Gone { oldest: LogIndex },
-    /// The log ends before it.
+    /// The requested entry does not exist yet: the log ends at `newest`.
     Future { newest: LogIndex },
 }
 
 /// The files that programs have open on one mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFiles {
+    /// The label of the mount's session.
     pub label: String,
     pub files: Vec<Ino>,
 }
