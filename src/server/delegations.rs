@@ -1,5 +1,14 @@
-//! What a node does for write-behind: it passes on the entries of holders, and waits for them on behalf of all others.
-//! So other clients need to know nothing of delegations.
+//! A node's part in write-behind.
+//!
+//! A mount with write-behind holds a *delegation* of some inodes: it changes them in memory, and queues the commands. The
+//! node has two tasks:
+//!
+//! * It passes the holder's queued entries on to the leader ([`Delegations::flush`]).
+//! * It waits for the holder on behalf of all other clients, which therefore need to know nothing of delegations.
+//!
+//! For example, mount B reads a file that mount A holds. B's node proposes `Recall`, and keeps B's request waiting
+//! ([`Delegations::recall_all`]). A learns of the recall, sends the rest of its queue, and returns its inodes. When B's
+//! node has applied that return, it answers B.
 
 use super::leader::LeaderClient;
 use bytes::Bytes;
@@ -21,15 +30,17 @@ use tokio::time::{sleep, timeout_at};
 
 /// With less free space, all changes are synchronous, so that the call which finds the disks full gets the error.
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
-/// How often a node that stops checks whether the holders have returned.
+/// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 
+/// Recalls delegations, and passes queued entries to the leader.
 pub(crate) struct Delegations {
     replica: Replica,
     leader: Arc<LeaderClient<Replica>>,
-    /// The delegation that this node has last recalled. Thousands of requests may wait for it.
+    /// The delegation that this node has last recalled. Thousands of requests may wait for one delegation, and only the
+    /// first of them is to propose the recall.
     recalled: Mutex<LogIndex>,
-    /// This node stops, and passes on no more grants.
+    /// This node is stopping, so the grants that it passes on must begin no delegation.
     is_stopping: AtomicBool,
 }
 
@@ -38,26 +49,33 @@ impl Delegations {
         Delegations { replica, leader, recalled: Mutex::default(), is_stopping: AtomicBool::new(false) }
     }
 
-    /// Recall these delegations, and wait until they have ended. If they were recalled in turn, the first holder would
-    /// borrow again before the last one has returned.
+    /// Recall these delegations at the same time, and wait until they have ended. If they were recalled one after the
+    /// other, the first holder would borrow again before the last holder has returned its inodes.
     pub async fn recall_all(&self, blockers: Vec<Blocked>, deadline: Instant) -> Result<(), TryError> {
         try_join_all(blockers.into_iter().map(|blocked| self.recall(blocked, deadline))).await.map(drop)
     }
 
+    /// Recall one delegation, unless that was done already, and wait until it has ended.
     async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
-        let mut last = timeout_at(deadline.into(), self.recalled.lock()).await.or(Err(Unavailable::Overloaded))?;
+        let locked = timeout_at(deadline.into(), self.recalled.lock()).await;
+        let mut last_recalled = locked.or(Err(Unavailable::Overloaded))?;
+        // A request with so little time, such as a prefetch, must not end a delegation.
         if Instant::now() + RECALL_TIME_MIN > deadline {
             return Err(TryError::Borrowed);
         }
-        if *last != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
+
+        if *last_recalled != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
             self.propose_recall(blocked, deadline).await?;
-            // The courtesy of one session can be recalled in each of its outages.
-            if !self.replica.state().session_exists(SessionId(blocked.delegation.0)) {
-                *last = blocked.delegation;
+            // If the number is that of a session, the request waits for the courtesy of a silent mount. Such a recall is
+            // not remembered, because the same session needs another recall in its next outage.
+            let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
+            if !is_courtesy {
+                *last_recalled = blocked.delegation;
             }
         }
-        drop(last);
-        self.ended(blocked, deadline).await
+        drop(last_recalled);
+
+        self.wait_until_ended(blocked, deadline).await
     }
 
     async fn propose_recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
@@ -66,12 +84,18 @@ impl Delegations {
         proposed.map(drop).or(Err(TryError::Unknown))
     }
 
-    /// Wait until a delegation has ended. Gives up early enough for the client to learn why.
-    pub async fn ended(&self, Blocked { delegation, .. }: Blocked, deadline: Instant) -> Result<(), TryError> {
+    /// Wait until a delegation has ended. Gives up after two thirds of the time, so that the client still gets the
+    /// response that names the cause.
+    pub async fn wait_until_ended(
+        &self,
+        Blocked { delegation, .. }: Blocked,
+        deadline: Instant,
+    ) -> Result<(), TryError> {
         let until = deadline - deadline.saturating_duration_since(Instant::now()) / 3;
         let mut applied = self.replica.applied();
         loop {
             let state = self.replica.state();
+            // A delegation has the index of its first grant. An older state lacks the delegation, although it has not ended.
             if state.applied() >= delegation && state.is_recalled(delegation).is_none() {
                 return Ok(());
             }
@@ -84,7 +108,8 @@ impl Delegations {
         }
     }
 
-    /// Have all holders send their queues, and wait for that. The other nodes may be about to stop too.
+    /// Before this node stops: recall all delegations, and wait until their holders have sent their queues. A queue needs
+    /// a majority, and the other nodes may be about to stop too.
     pub async fn drain(&self, deadline: Instant) {
         self.is_stopping.store(true, Relaxed);
         let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
@@ -106,12 +131,16 @@ impl Delegations {
         }
     }
 
-    /// `is_forwarded`: another node takes this one for the leader.
+    /// Have the leader propose a holder's queued entries, and return the state of the holder's delegation afterwards.
+    /// `is_forwarded`: the request comes from another node, which takes this node for the leader.
     pub async fn flush(&self, mut flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<Receipt>> {
+        // Without entries, the holder only asks about its delegation.
         if flush.entries.is_empty() {
             let state = self.replica.state();
-            let is_supported = state.format() >= DELEGATIONS_FORMAT;
-            return Ok(is_supported.then(|| state.receipt(flush.session, &[]).into()).ok_or(Refusal::Unsupported));
+            if state.format() < DELEGATIONS_FORMAT {
+                return Ok(Err(Refusal::Unsupported));
+            }
+            return Ok(Ok(state.receipt(flush.session, &[]).into()));
         }
         if is_forwarded && !self.leader.is_leader() {
             return Err(TryError::NotLeader { leader: None });
@@ -119,22 +148,26 @@ impl Delegations {
         if self.is_stopping.load(Relaxed) {
             for entry in &mut flush.entries {
                 if let QueuedStep::Grant(grant) = &mut entry.step {
-                    // No delegation begins with this lifetime. The inodes stay, for the response to a repeated grant.
+                    // A grant with a lifetime of 0 begins no delegation. Its inodes stay: the grant may be a repetition,
+                    // whose response must describe them.
                     grant.lifetime_ns = 0;
                 }
             }
         }
         let deadline = deadline(flush.wait_ms);
-        self.leader.flush((flush, body), deadline, |flush, body| self.propose(flush, body)).await
+        self.leader.flush(flush, body, deadline, |flush, body| self.propose(flush, body)).await
     }
 
+    /// On the leader: propose each queued entry as a log entry. `bodies` is the concatenation of their bodies.
     async fn propose(
         &self,
         Flush { session, first_outstanding, entries, .. }: Flush,
         mut bodies: Bytes,
     ) -> Tried<Box<Receipt>> {
         let has_space = self.replica.reservable_bytes() >= FREE_BYTES_MIN;
-        let (mut asked, mut requests) = (Vec::new(), Vec::new());
+        // The inodes that the last grant among the entries asks for.
+        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for mut entry in entries {
             if let QueuedStep::Grant(grant) = &mut entry.step {
                 asked = grant.inodes.clone();
@@ -145,20 +178,27 @@ impl Delegations {
             if let Err(refusal) = check_body(&command, &body) {
                 return Ok(Err(refusal));
             }
-            // With this sequence number, the holder's lease does not tell it of its own entries.
+            // A client that has sent `NameSession` gets no invalidations for its own commands from some sequence number
+            // on. The highest number extends that to all queued entries.
             let sequence = Sequence(u64::MAX);
             requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
         }
-        // Also in the state, so that a limited key cannot ignore it.
+
+        // A lack of space ends the delegation. The response says so, but a client with a scoped certificate could ignore
+        // the response. So the recall is an entry too.
         if !has_space && let Some(delegation) = self.replica.state().receipt(session, &[]).delegation {
             let recall = Command::Recall(Blocked { delegation, cause: Cause::Space });
             requests.push((Request::sessionless(recall), Bytes::new()));
         }
-        if let Some(refusal) = self.replica.propose_all(requests).await? {
+        let first_refusal = self.replica.propose_all(requests).await?;
+        if let Some(refusal) = first_refusal {
             return Ok(Err(refusal));
         }
+
         let mut receipt = self.replica.state().receipt(session, &asked);
-        receipt.recalled = receipt.recalled.or((!has_space).then_some(Cause::Space));
+        if !has_space && receipt.recalled.is_none() {
+            receipt.recalled = Some(Cause::Space);
+        }
         receipt.answered = Some(wall_clock());
         Ok(Ok(receipt.into()))
     }

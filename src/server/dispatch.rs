@@ -1,7 +1,8 @@
-//! Where the messages that arrive at a node go.
+//! Passes each message that arrives at a node to its handler. Raft and clients share one port, and the kind of a message
+//! tells them apart.
 
-use super::scoped::ScopedServer;
 use super::requests::Server;
+use super::scoped::ScopedServer;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Rejection, Start};
@@ -37,11 +38,15 @@ impl Dispatch {
 
 impl Handler for Dispatch {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
-        match (message.kind >= KIND_FIRST, from.node, &from.limit) {
-            (true, _, None) => self.server.handle(from.node, message),
-            (true, _, Some(limit)) => self.scoped.handle(from.key, limit.clone(), message),
-            (false, Some(_), _) => self.replica.handle(from, message),
-            (false, None, _) => ready(Message::refused("only nodes may send Raft messages")).boxed(),
+        if message.kind >= KIND_FIRST {
+            match &from.limit {
+                None => self.server.handle(from.node, message),
+                Some(scope) => self.scoped.handle(from.key, scope.clone(), message),
+            }
+        } else if from.node.is_some() {
+            self.replica.handle(from, message)
+        } else {
+            ready(Message::refused("only nodes may send Raft messages")).boxed()
         }
     }
 
@@ -49,7 +54,8 @@ impl Handler for Dispatch {
         if message.kind >= KIND_FIRST { self.server.answer_bytes(message) } else { 0 }
     }
 
-    /// A `keelfs setup` that fails has sent only these requests, and its key counts as unused.
+    /// Whether this message marks the sender's certificate as used. A `keelfs setup` that fails has sent only the three
+    /// requests below, and its certificate must still count as unused.
     fn is_use_of_key(&self, message: &Message) -> bool {
         let request = Request::from_message(message);
         !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))

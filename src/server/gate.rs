@@ -1,7 +1,11 @@
-//! Coalesces the confirmations of linearizable reads: one round serves every read that was waiting when it started.
+//! Lets many linearizable reads share one request for a read index.
 //!
-//! A read that arrives during a round must wait for the next one: a write may have completed after that round started,
-//! and the round's index may be older than the write. (etcd issue 20418 shows the result of breaking this rule.)
+//! A follower without a lease needs a read index from the leader for each read. One such request is a *round*. Only one
+//! round runs at a time, and it serves every read that was waiting when it started. For example, read A starts a round,
+//! and the reads B and C arrive before the response. The first round serves only A, and a second one serves B and C.
+//!
+//! A read must never join a round that is already running: a write may have completed after that round started, and the
+//! round's index may be older than the write. (etcd issue 20418 shows the result of breaking this rule.)
 //!
 //! Cost: under load, a read waits for half a round on average before its own begins.
 
@@ -21,39 +25,50 @@ const WAITING_MAX: usize = 65_536;
 /// The result of a round: an index at or above everything that completed before the round started.
 type RoundResult = Result<LogIndex, TryError>;
 
+/// Makes reads wait for the next round. Clones share the rounds.
 #[derive(Clone)]
-pub(crate) struct ReadGate(Arc<Rounds>);
+pub(crate) struct ReadGate {
+    rounds: Arc<Rounds>,
+}
 
 struct Rounds {
+    /// Asks the leader for a read index.
     start_round: Box<dyn Fn() -> BoxFuture<'static, RoundResult> + Send + Sync>,
     /// The round that has not started yet. `None`: no read waits for one.
     next: Mutex<Option<Shared<BoxFuture<'static, RoundResult>>>>,
     /// Locked during a round.
     running: tokio::sync::Mutex<()>,
+    /// Each waiting read holds one permit.
     permits: Semaphore,
 }
 
 impl ReadGate {
     /// The future that `start_round` returns must end in bounded time.
     pub(crate) fn new(start_round: impl Fn() -> BoxFuture<'static, RoundResult> + Send + Sync + 'static) -> ReadGate {
-        let (start_round, permits) = (Box::new(start_round), Semaphore::new(WAITING_MAX));
-        ReadGate(Arc::new(Rounds { start_round, next: Mutex::default(), running: Default::default(), permits }))
+        let rounds = Rounds {
+            start_round: Box::new(start_round),
+            next: Mutex::default(),
+            running: Default::default(),
+            permits: Semaphore::new(WAITING_MAX),
+        };
+        ReadGate { rounds: Arc::new(rounds) }
     }
 
     /// Wait for the next round, and return its result.
     pub(crate) async fn pass(&self, deadline: Instant) -> RoundResult {
-        let _waiting = self.0.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
-        let round = self.0.next.lock().get_or_insert_with(|| self.clone().round()).clone();
+        let _waiting = self.rounds.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
+        let round = self.rounds.next.lock().get_or_insert_with(|| self.clone().schedule_round()).clone();
         timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
     }
 
-    /// The round after the current one. It is a task of its own, because the first read may be cancelled.
-    fn round(self) -> Shared<BoxFuture<'static, RoundResult>> {
+    /// Start a round as soon as the running one has ended. The round is a task of its own, because the read that
+    /// schedules it may be cancelled.
+    fn schedule_round(self) -> Shared<BoxFuture<'static, RoundResult>> {
         let round = tokio::spawn(async move {
-            let _one_at_a_time = self.0.running.lock().await;
-            // From here on, reads wait for another round.
-            *self.0.next.lock() = None;
-            (self.0.start_round)().await
+            let _one_at_a_time = self.rounds.running.lock().await;
+            // From here on, new reads wait for another round.
+            *self.rounds.next.lock() = None;
+            (self.rounds.start_round)().await
         });
         round.map(|ended| ended.unwrap_or(Err(TryError::Unknown))).boxed().shared()
     }
@@ -91,7 +106,7 @@ mod tests {
 
     /// Wait until so many reads wait, beside the one whose round runs.
     async fn waiting(gate: &ReadGate, count: usize) {
-        while WAITING_MAX - gate.0.permits.available_permits() != count + 1 {
+        while WAITING_MAX - gate.rounds.permits.available_permits() != count + 1 {
             tokio::task::yield_now().await;
         }
     }

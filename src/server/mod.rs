@@ -1,33 +1,38 @@
 //! How a node answers the requests of clients, and those that other nodes pass on.
 //!
-//! A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
-//! only a query or a snapshot that a delegation has blocked, and a read whose data was freed meanwhile.
+//! For example, a mount sends `Submit` with a write. `dispatch` passes the message to the [`Server`], `requests` checks
+//! it, and `leader` proposes the command here or forwards it to the leader. A query goes to `reading` instead, which
+//! answers from this node's state. The requests of a client with a scoped certificate first pass through `scoped`.
 //!
-//! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
-//! whose length is not the command's, sizes beyond the limits.
+//! Invariants:
+//!
+//! * A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
+//!   only a query or a snapshot that a delegation has blocked, and a read whose data was freed meanwhile.
+//! * Requests that no correct client sends are refused here, before they reach the log: commands that only leaders
+//!   propose, a body whose length is not the command's, and sizes beyond the limits.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `leader` `gate` `open_files` | requests of this node to the leader; one read index serves many reads; the open files of mounts |
+//! | 1 | `leader` `gate` `open_files` | requests of this node to the leader; one read index for many reads; the poll of open files |
 //! | 2 | `delegations` `reading` | recalls and queued entries of write-behind; queries and reads from this node's state |
 //! | 3 | `requests` | the response to each request |
-//! | 4 | `scoped` | the checks for keys that are limited to a directory, or to reading |
+//! | 4 | `scoped` | the checks for certificates that are restricted to a directory, or to reading |
 //! | 5 | `dispatch` | where the messages that arrive at a node go |
 
-mod open_files;
 mod delegations;
 mod dispatch;
 mod gate;
 mod leader;
-mod scoped;
+mod open_files;
 mod reading;
 mod requests;
+mod scoped;
 
 pub use dispatch::Dispatch;
-pub use scoped::ScopedServer;
 pub use requests::{Server, Traffic};
+pub use scoped::ScopedServer;
 
 // Released names.
 #[doc(hidden)]

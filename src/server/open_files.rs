@@ -1,7 +1,8 @@
-//! Which files are open on the mounts that use this node.
+//! The poll of open files: a node finds out which files are open on the mounts that use it.
 //!
-//! A node cannot call its mounts. But each mount asks for orphans once a second, and the response then says that a census
-//! runs. The result is only a hint for users: it lacks the mounts that are slow, cut off, or of an earlier release.
+//! A node cannot call its mounts. But each mount asks its node for orphans once a second. During a poll, the response
+//! also asks the mount to send `ReportOpenFiles`. The result is only a hint for users: it lacks the mounts that are slow,
+//! cut off, or of an earlier release.
 
 use keelfs_fs::{Ino, SessionId};
 use keelfs_protocol::REPORTING_MOUNTS_MAX;
@@ -9,36 +10,57 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+/// How long a poll waits for reports.
 const POLL_TIME: Duration = Duration::from_secs(2);
 
+/// The open files of each mount, by the mount's session.
 type Reports = BTreeMap<SessionId, Vec<Ino>>;
 
-/// Until when reports are wanted, and those that have arrived.
+/// Collects the open files of this node's mounts.
 #[derive(Default)]
-pub(crate) struct OpenFilesPoll(Mutex<Option<(Instant, Reports)>>);
+pub(crate) struct OpenFilesPoll {
+    /// The running poll, or the last one. `None`: there has been none.
+    latest: Mutex<Option<Poll>>,
+}
+
+struct Poll {
+    end: Instant,
+    reports: Reports,
+}
+
+impl Poll {
+    fn is_running(&self) -> bool {
+        Instant::now() < self.end
+    }
+}
 
 impl OpenFilesPoll {
-    /// Collect the reports of the mounts. Calls that overlap share them.
-    pub(crate) async fn take(&self) -> Reports {
+    /// Run a poll, and return its reports. A call during a running poll extends that poll, and shares its reports.
+    pub(crate) async fn collect(&self) -> Reports {
         let end = Instant::now() + POLL_TIME;
-        {
-            let mut census = self.0.lock();
-            let running = census.take().filter(|(end, _)| Instant::now() < *end);
-            *census = Some((end, running.map(|(_, reports)| reports).unwrap_or_default()));
-        }
+        self.run_until(end);
         tokio::time::sleep_until(end.into()).await;
-        self.0.lock().as_ref().map(|(_, reports)| reports.clone()).unwrap_or_default()
+        self.latest.lock().as_ref().map(|poll| poll.reports.clone()).unwrap_or_default()
+    }
+
+    fn run_until(&self, end: Instant) {
+        let mut latest = self.latest.lock();
+        match &mut *latest {
+            Some(poll) if poll.is_running() => poll.end = end,
+            _ => *latest = Some(Poll { end, reports: Reports::new() }),
+        }
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.0.lock().as_ref().is_some_and(|(end, _)| Instant::now() < *end)
+        self.latest.lock().as_ref().is_some_and(Poll::is_running)
     }
 
+    /// Add the report of one mount.
     pub(crate) fn receive(&self, session: SessionId, files: Vec<Ino>) {
-        if let Some((_, reports)) = &mut *self.0.lock()
-            && reports.len() < REPORTING_MOUNTS_MAX
+        if let Some(poll) = &mut *self.latest.lock()
+            && poll.reports.len() < REPORTING_MOUNTS_MAX
         {
-            reports.insert(session, files);
+            poll.reports.insert(session, files);
         }
     }
 }

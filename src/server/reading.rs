@@ -1,12 +1,16 @@
 //! Queries and reads from the state of this node.
 //!
-//! A node with a lease answers from its own state ([`Replica::leases`]). Otherwise, a linearizable read gets a log
-//! index from the leader ([`super::gate`] combines these requests), waits until this node has applied it, and uses the
-//! published state. The bytes of files come from this node's log. If its disk has lost some, they come from another
-//! node.
+//! A linearizable answer must reflect every change that completed before the query began. A node with a lease answers
+//! from its own state ([`Replica::leases`]). Any other node gets a read index from the leader ([`super::gate`] combines
+//! these requests), and waits until it has applied that index. If a mount holds a delegation of what the query needs,
+//! the node recalls the delegation, and then runs the query again.
 //!
-//! A witness sends its clients on to the next node. It lacks most bodies, and with a lease it would make every change
-//! wait for the slowest machine. It only answers queries that may be stale.
+//! A read of a file has two steps. For example, the state says that the range consists of 8 KiB of the body of entry 41,
+//! and a hole. Then the node reads these *pieces* from its log. If its disk has lost a piece, it fetches the piece from
+//! another node.
+//!
+//! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. It lacks most
+//! bodies, and with a lease it would make every change wait for the slowest machine.
 
 use super::delegations::Delegations;
 use super::gate::ReadGate;
@@ -28,12 +32,13 @@ use tokio::time::timeout_at;
 
 /// How long one node may take to send a piece that this disk has lost.
 const FETCH_TIME: Duration = Duration::from_secs(3);
-/// The pieces of one read are read in batches, so many at the same time.
+/// The pieces of one read are split into batches. This is the most batches that are read at the same time.
 const BATCHES_AT_ONCE: usize = 8;
 const BATCH_PIECES_MAX: usize = 4096;
-/// How often a read starts again because the data was replaced and reclaimed meanwhile.
+/// The most tries of a read whose data is replaced and reclaimed during each try.
 const READ_TRIES: usize = 8;
 
+/// Answers queries and reads of files, from the current state or from a view.
 pub(crate) struct Reader {
     replica: Replica,
     leader: Arc<LeaderClient<Replica>>,
@@ -41,33 +46,35 @@ pub(crate) struct Reader {
     pub(crate) delegations: Delegations,
 }
 
-/// How a client asks.
+/// The conditions under which a query or a read is answered.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadOptions {
     pub freshness: Freshness,
-    /// The session whose delegation the answer need not wait for.
+    /// The session of the client, if it holds a delegation; otherwise 0. A client does not wait for its own delegation.
     pub holder: SessionId,
     pub deadline: Instant,
 }
 
 impl Reader {
     pub(crate) fn new(replica: Replica, leader: Arc<LeaderClient<Replica>>) -> Reader {
-        let asked = leader.clone();
+        let gate_leader = leader.clone();
         let gate = ReadGate::new(move || {
-            let leader = asked.clone();
-            async move { leader.read_index(false, Instant::now() + READ_INDEX_TIME).await }.boxed()
+            let leader = gate_leader.clone();
+            let confirmed = false;
+            async move { leader.read_index(confirmed, Instant::now() + READ_INDEX_TIME).await }.boxed()
         });
         Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }
 
-    /// Clients of all releases try another node after this error.
+    /// Fails on a witness, with an error after which clients of all releases try another node.
     fn must_be_data_node(&self) -> Result<(), TryError> {
         if self.replica.is_witness() { Err(Unavailable::Witness.into()) } else { Ok(()) }
     }
 
     /// An index at or above everything that completed before this call.
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
-        // Without leases, every leader asks a majority, and nodes of earlier releases do not know the other request.
+        // Without leases, a majority confirms every read index anyway, and a leader of an earlier release would not know
+        // `ConfirmIndex`.
         let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
         if confirmed || self.leader.is_leader() {
             // openraft combines the requests itself. Another queue in front of it would only add waiting.
@@ -82,67 +89,81 @@ impl Reader {
         self.replica.going_on()?;
         if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
-            if !self.replica.wait_applied(index, deadline).await {
+            let is_applied = self.replica.wait_applied(index, deadline).await;
+            if !is_applied {
                 return Err(Unavailable::Lagging.into());
             }
         }
         Ok(self.replica.state())
     }
 
-    /// Look at a state that is as fresh as requested, and in which no delegation `blocks`. `look` returns also what its
-    /// result depends on.
+    /// Compute a value from a state that is as fresh as requested.
+    ///
+    /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
+    /// stale value is enough. `evaluate` returns the value, and the objects on which the value depends (`None`: unknown).
+    /// The result has these dependencies only if a client may cache the value.
     pub(crate) async fn with_state<T>(
         &self,
         ReadOptions { freshness, deadline, .. }: ReadOptions,
-        blocks: impl Fn(&State) -> Vec<Blocked>,
-        look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
+        blockers: impl Fn(&State) -> Vec<Blocked>,
+        evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Result<Local<T>, TryError> {
         self.replica.going_on()?;
         if freshness != Freshness::Nearest {
             self.must_be_data_node()?;
         }
-        let look = |state: &Arc<State>| {
-            let blockers = if freshness == Freshness::Nearest { Vec::new() } else { blocks(state) };
-            if !blockers.is_empty() {
-                return (Err(blockers), Some(Vec::new()));
+
+        let evaluate_unless_blocked = |state: &Arc<State>| {
+            let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
+            if !delegations.is_empty() {
+                return (Err(delegations), Some(Vec::new()));
             }
-            let (value, dependencies) = look(state);
+            let (value, dependencies) = evaluate(state);
             (Ok(value), dependencies)
         };
         loop {
-            let Local { value, dependencies } = if freshness == Freshness::Linearizable
-                && let Some(local) = self.replica.leases().answer(deadline, &look).await
-            {
-                local
-            } else {
-                Local { value: look(&self.state(freshness, deadline).await?).0, dependencies: None }
+            let under_lease = match freshness {
+                Freshness::Linearizable => self.replica.leases().answer(deadline, &evaluate_unless_blocked).await,
+                Freshness::Nearest | Freshness::Confirmed => None,
+            };
+            let Local { value, dependencies } = match under_lease {
+                Some(local) => local,
+                None => {
+                    let (value, _) = evaluate_unless_blocked(&self.state(freshness, deadline).await?);
+                    Local { value, dependencies: None }
+                }
             };
             match value {
                 Ok(value) => return Ok(Local { value, dependencies }),
-                Err(blockers) => Box::pin(self.delegations.recall_all(blockers, deadline)).await?,
+                Err(delegations) => Box::pin(self.delegations.recall_all(delegations, deadline)).await?,
             }
         }
     }
 
-    /// Keep a linearizable state for a backup, in which nothing below `path` is borrowed: it could have a later change
-    /// of another client, but not an earlier queued one. `None`: too many are kept.
+    /// Keep a linearizable state as a view for a backup, and return its index. `None`: the node has too many views.
+    ///
+    /// Nothing below `path` may be delegated in that state. Otherwise the view could contain a later change of another
+    /// client, but lack an earlier change that is still queued.
     pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
         self.must_be_data_node()?;
-        let (views, top) = (self.replica.views(), Query::Resolve { path });
-        let borrowed = |state: Arc<State>| match state.answer(&top) {
+        let views = self.replica.views();
+        let resolve_path = Query::Resolve { path };
+        let blockers_in = |state: Arc<State>| match state.answer(&resolve_path) {
             Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
-            _ => state.blockers(&top, SessionId(0)),
+            _ => state.blockers(&resolve_path, SessionId(0)),
         };
+
+        // Wait until this node's state is fresh. Each view then keeps the newest state.
         self.state(Freshness::Linearizable, deadline).await?;
-        while let Some(at) = views.keep() {
-            let all = views.get(at).map(borrowed).unwrap_or_default();
-            if all.is_empty() {
+        loop {
+            let Some(at) = views.keep() else { return Ok(None) };
+            let blockers = views.get(at).map(blockers_in).unwrap_or_default();
+            if blockers.is_empty() {
                 return Ok(Some(at));
             }
             views.end(at);
-            self.delegations.recall_all(all, deadline).await?;
+            self.delegations.recall_all(blockers, deadline).await?;
         }
-        Ok(None)
     }
 
     pub(crate) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
@@ -150,7 +171,7 @@ impl Reader {
         Ok(self.kept_state(at).and_then(|state| answer(&state, query)))
     }
 
-    /// At most [`READ_BYTES_MAX`] bytes.
+    /// Read at most [`READ_BYTES_MAX`] bytes of a file from the view at this index.
     pub(crate) async fn read_view(&self, at: LogIndex, range: FileRange, deadline: Instant) -> Tried<(Head, Bytes)> {
         match self.kept_state(at).and_then(|state| content(&state, &content_query(range))) {
             Ok(content) => Ok(Ok(self.read_content(&content, deadline).await?)),
@@ -158,47 +179,60 @@ impl Reader {
         }
     }
 
+    /// The state of the view at this index.
     fn kept_state(&self, at: LogIndex) -> Result<Arc<State>, Refusal> {
         self.replica.views().get(at).ok_or(Refusal::SessionEnded)
     }
 
-    /// An answer, and whether a client may keep it.
+    /// Answer a query. The result also says whether a client may cache the answer.
     pub(crate) async fn query(&self, query: &Query, options: ReadOptions) -> Result<LeasedAnswer, TryError> {
-        let look = |state: &Arc<State>| {
-            let sizes = || state.snapshot_sizes_with(&|index| self.replica.body_length(index));
-            let answer = match query {
-                Query::SnapshotSizes => Ok(Answer::SnapshotSizes(compute(sizes))),
-                _ => answer(state, query),
-            };
+        let blockers = |state: &State| state.blockers(query, options.holder);
+        let evaluate = |state: &Arc<State>| {
+            let answer = self.answer_with_log(state, query);
             let dependencies = state.dependencies(query, &answer);
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             ((answer, without_xattrs), dependencies)
         };
-        let Local { value: (answer, without_xattrs), dependencies } =
-            self.with_state(options, |state| state.blockers(query, options.holder), look).await?;
+        let Local { value, dependencies } = self.with_state(options, blockers, evaluate).await?;
+        let (answer, without_xattrs) = value;
         Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
 
-    /// At most [`READ_BYTES_MAX`] bytes of a file, and whether a client may keep them.
+    /// As [`answer`], but the sizes of snapshots use the lengths of the bodies in this node's log.
+    fn answer_with_log(&self, state: &State, query: &Query) -> Result<Answer, Refusal> {
+        match query {
+            Query::SnapshotSizes => {
+                let sizes = compute(|| state.snapshot_sizes_with(&|index| self.replica.body_length(index)));
+                Ok(Answer::SnapshotSizes(sizes))
+            }
+            _ => answer(state, query),
+        }
+    }
+
+    /// Read at most [`READ_BYTES_MAX`] bytes of a file. The result also says whether a client may cache them.
     pub(crate) async fn read(&self, range: FileRange, options: ReadOptions) -> Tried<(LeasedHead, Bytes)> {
         self.must_be_data_node()?;
-        // An empty range has the same version and dependencies, and no extents to list.
+
+        // First get a fresh state. An empty range is enough for that: it has the same version and dependencies as the
+        // real range, and no extents to list.
         let empty = content_query(FileRange { length: 0, ..range });
-        let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
-        let Local { value: state, dependencies } =
-            self.with_state(options, |state| state.blockers(&empty, options.holder), find).await?;
+        let blockers = |state: &State| state.blockers(&empty, options.holder);
+        let take_state = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
+        let Local { value: state, dependencies } = self.with_state(options, blockers, take_state).await?;
         let version = content(&state, &empty).map(|content| content.version);
+
         let read = self.read_from(state, &content_query(range), options.deadline).await?;
         Ok(read.map(|(head, bytes)| {
-            // If the content was replaced while it was read, the bytes are newer than the state.
-            let dependencies = dependencies.filter(|_| version == Ok(head.version));
+            // If the content was replaced during the read, the bytes are newer than the state, and must not be cached.
+            let dependencies = if version == Ok(head.version) { dependencies } else { None };
             (LeasedHead { head, dependencies }, bytes)
         }))
     }
 
+    /// Read the bytes to which the pieces of `content` refer.
     async fn read_content(&self, content: &Content, deadline: Instant) -> Result<(Head, Bytes), TryError> {
-        let bytes = timeout_at(deadline.into(), self.bytes(&content.pieces, deadline)).await;
-        let bytes = bytes.unwrap_or(Err(Unavailable::SlowRead.into()))?;
+        let read = timeout_at(deadline.into(), self.read_pieces(&content.pieces, deadline)).await;
+        let bytes = read.unwrap_or(Err(Unavailable::SlowRead.into()))?;
         Ok((Head { version: content.version, size: content.size }, bytes))
     }
 
@@ -206,55 +240,63 @@ impl Reader {
     async fn read_from(&self, mut state: Arc<State>, query: &Query, deadline: Instant) -> Tried<(Head, Bytes)> {
         let mut tries = 0;
         loop {
-            let content = match content(&state, query) {
-                Ok(content) => content,
+            let wanted = match content(&state, query) {
+                Ok(wanted) => wanted,
                 Err(refusal) => return Ok(Err(refusal)),
             };
-            let error = match self.read_content(&content, deadline).await {
+            let error = match self.read_content(&wanted, deadline).await {
                 Ok(read) => return Ok(Ok(read)),
                 Err(error) => error,
             };
-            // The log reclaims replaced data also while it is being read. Then the newest state no longer refers to it.
+
+            // The log reclaims replaced data even during a read. So the error is real only if the newest state still
+            // refers to the same data.
             state = self.replica.state();
-            if self::content(&state, query).as_ref() == Ok(&content) {
+            if content(&state, query).as_ref() == Ok(&wanted) {
                 return Err(error);
             }
             tries += 1;
             if tries == READ_TRIES {
-                let newest = self::content(&state, query);
-                return Ok(newest.and_then(|newest| Err(Refusal::VersionMismatch { current: newest.version })));
+                let refusal = match content(&state, query) {
+                    Ok(newest) => Refusal::VersionMismatch { current: newest.version },
+                    Err(refusal) => refusal,
+                };
+                return Ok(Err(refusal));
             }
         }
     }
 
-    async fn bytes(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
+    /// The concatenated bytes of these pieces. Many pieces are read in parallel batches.
+    async fn read_pieces(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
         match pieces {
             [] => Ok(Bytes::new()),
-            [piece] => self.piece(*piece, deadline).await,
+            [piece] => self.read_piece(*piece, deadline).await,
             _ => {
-                let batches = pieces.chunks(pieces.len().div_ceil(BATCHES_AT_ONCE).min(BATCH_PIECES_MAX));
-                let reads: Vec<_> = batches.map(|batch| self.batch(batch, deadline)).collect();
+                let batch_length = pieces.len().div_ceil(BATCHES_AT_ONCE).min(BATCH_PIECES_MAX);
+                let reads: Vec<_> = pieces.chunks(batch_length).map(|batch| self.read_batch(batch, deadline)).collect();
                 let parts: Vec<Bytes> = stream::iter(reads).buffered(BATCHES_AT_ONCE).try_collect().await?;
                 Ok(parts.concat().into())
             }
         }
     }
 
-    async fn batch(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
+    async fn read_batch(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
         if let [piece] = pieces {
-            return self.piece(*piece, deadline).await;
+            return self.read_piece(*piece, deadline).await;
         }
         if let Some(bytes) = self.replica.read_pieces(pieces.to_vec()).await {
             return Ok(bytes);
         }
+
+        // This node's log lacks some pieces. Read them one by one, so that the missing ones come from other nodes.
         let mut bytes = BytesMut::new();
         for piece in pieces {
-            bytes.extend_from_slice(&self.piece(*piece, deadline).await?);
+            bytes.extend_from_slice(&self.read_piece(*piece, deadline).await?);
         }
         Ok(bytes.freeze())
     }
 
-    async fn piece(&self, piece: Piece, deadline: Instant) -> Result<Bytes, TryError> {
+    async fn read_piece(&self, piece: Piece, deadline: Instant) -> Result<Bytes, TryError> {
         match piece {
             Piece::Hole { length } => Ok(BytesMut::zeroed(length as usize).freeze()),
             Piece::Body { index, offset, length } => {
@@ -273,7 +315,8 @@ impl Reader {
         if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
 
-    /// A part that this disk has lost, from the first node that has it.
+    /// Fetch a part that this disk has lost from the first node that has it, and start the repair of the body. `damage` is
+    /// the error of the local read.
     async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
         let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
         for (node, address) in others {
@@ -292,8 +335,8 @@ impl Reader {
         Err(TryError::Unreadable { why: damage.to_string() })
     }
 
-    /// The free bytes are those that can be written before the cluster is full: a majority's disks have space for them,
-    /// beside their reserves. The leader knows them. If it does not answer, this node's own disk counts.
+    /// The total and the free space. The free bytes are those that a majority's disks have space for, beside their
+    /// reserves. The leader knows that number. If the leader does not answer, this node's own disk counts.
     pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,
@@ -303,6 +346,7 @@ impl Reader {
     }
 }
 
+/// Answer a query from a state. A slow query lets another thread take over the other tasks meanwhile.
 fn answer(state: &State, query: &Query) -> Result<Answer, Refusal> {
     if query.may_take_long() { compute(|| state.answer(query)) } else { state.answer(query) }
 }
@@ -321,6 +365,7 @@ fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
     one.into_iter().chain(entries.iter().map(|entry| entry.attributes.ino))
 }
 
+/// Run a [`content_query`], which says where the bytes of a range are.
 fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
     let is_long =
         matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));

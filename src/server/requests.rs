@@ -1,8 +1,15 @@
 //! The response to each request.
+//!
+//! [`Server::handle`] decodes a message, and the `match` in `Server::execute` calls the handler for its type of request.
+//! For example, `Submit` with a write goes to [`Server::submit`], which checks the command, and has the leader propose
+//! it. `RunQuery` goes to the [`Reader`]. The two examples wait for the leader only while this node hears of one, so that
+//! the client of a node that is cut off soon tries another node.
+//!
+//! The order in this file: decoding and the `match`; the handlers; what the handlers share; the checks of commands.
 
-use super::open_files::OpenFilesPoll;
 use super::leader::LeaderClient;
-use super::reading::{Reader, ReadOptions};
+use super::open_files::OpenFilesPoll;
+use super::reading::{ReadOptions, Reader};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
@@ -20,34 +27,40 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout_at};
 
-/// A request waits at least so long for a leader. Otherwise clients would ask all nodes in turn without a pause.
+/// A request waits at least this long for a leader. Otherwise clients would ask all nodes in turn without a pause.
 const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
 /// How often a node checks whether it still hears of a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
-/// A client whose node falls silent goes to the node that is first to send its roster. That must not be a witness, which
-/// might send the client back to the silent node.
+/// How long a witness delays its response to `GetRoster`. A client whose node falls silent moves to the node that answers
+/// that request first. That must not be a witness, which might send the client back to the silent node.
 const WITNESS_ROSTER_DELAY: Duration = Duration::from_millis(100);
 /// The most orphans in one response.
 const ORPHANS_MAX: usize = 4096;
 
-/// Handles messages of kinds from [`KIND_FIRST`] on. Cloning is cheap.
+/// Answers the requests of the client protocol: the messages of kinds from [`KIND_FIRST`] on. Cloning is cheap.
 #[derive(Clone)]
 pub struct Server {
     pub(crate) inner: Arc<ServerParts>,
 }
 
+/// What the clones of a [`Server`] share.
 pub(crate) struct ServerParts {
     pub(crate) replica: Replica,
     leader: Arc<LeaderClient<Replica>>,
     pub(crate) reader: Reader,
+    /// The identity of this node.
     pub(crate) own: Identity,
+    /// Returns the response to `GetStatus`.
     pub(crate) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
+    /// The durations of the answered requests, by type.
     requests: Arc<Timings>,
     traffic: Arc<Traffic>,
+    /// Returns the response to `GetMetrics`.
     metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
-    /// Held during a check of the state: it cannot be stopped, and it occupies one of the threads that read the log.
+    /// Locked during a `CheckState`, so that only one check runs at a time. A check cannot be stopped, and occupies one of
+    /// the threads that read the log.
     checking: Arc<tokio::sync::Mutex<()>>,
     open_files_poll: OpenFilesPoll,
 }
@@ -59,7 +72,7 @@ pub struct Traffic {
     pub read: AtomicU64,
 }
 
-/// The response to one request. Its type is checked by the compiler.
+/// Put a result into the response to a request of type `C`. The compiler checks that the types fit.
 pub(crate) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Response {
     C::to_response(result)
 }
@@ -68,14 +81,22 @@ impl Server {
     pub fn new(replica: Replica, own: Identity, status: impl Fn() -> NodeStatus + Send + Sync + 'static) -> Server {
         let leader = Arc::new(LeaderClient::new(own.clone(), replica.clone()));
         let reader = Reader::new(replica.clone(), leader.clone());
-        let (status, requests) = (Box::new(status), Arc::new(Timings::new(REQUEST_TYPES)));
-        let (metrics, checking, traffic) = (OnceLock::new(), Arc::default(), Arc::default());
-        let open_files_poll = OpenFilesPoll::default();
-        let inner = ServerParts { replica, leader, reader, own, status, requests, traffic, metrics, checking, open_files_poll };
+        let inner = ServerParts {
+            replica,
+            leader,
+            reader,
+            own,
+            status: Box::new(status),
+            requests: Arc::new(Timings::new(REQUEST_TYPES)),
+            traffic: Arc::default(),
+            metrics: OnceLock::new(),
+            checking: Arc::default(),
+            open_files_poll: OpenFilesPoll::default(),
+        };
         Server { inner: Arc::new(inner) }
     }
 
-    /// The answered requests by type.
+    /// The durations of the answered requests, by type.
     pub fn requests(&self) -> Arc<Timings> {
         self.inner.requests.clone()
     }
@@ -84,12 +105,12 @@ impl Server {
         self.inner.traffic.clone()
     }
 
-    /// What to answer to a request for metrics. Only the first call counts.
+    /// Set the function that answers requests for metrics. Only the first call counts.
     pub fn report_metrics(&self, metrics: impl Fn() -> String + Send + Sync + 'static) {
         let _ = self.inner.metrics.set(Box::new(metrics));
     }
 
-    /// Answer one message, within the time that it allows. `from`: the node that sent it, if it was one.
+    /// Answer one message, within the time that it allows. `from` is the sending node, or `None` for a client.
     #[inline(never)]
     pub fn handle(&self, from: Option<NodeId>, message: Message) -> BoxFuture<'static, Message> {
         let server = self.clone();
@@ -105,7 +126,7 @@ impl Server {
         .boxed()
     }
 
-    /// The request in a message. `Err`: the response, because no node answers it.
+    /// Decode and check the request in a message. `Err` is the message that refuses an invalid request.
     pub(crate) fn decode(message: &Message) -> Result<Request, Message> {
         if message.header.len() > COMMAND_BYTES_MAX {
             return Err(Message::refused("the request is too large"));
@@ -121,7 +142,7 @@ impl Server {
         Request::from_message(message).map_or(0, |request| request.response_bytes())
     }
 
-    /// Answer one request, with the body of the response.
+    /// Answer one request. Returns the response and its body.
     #[inline(never)]
     pub(crate) fn answer(
         &self,
@@ -148,6 +169,7 @@ impl Server {
             Request::GetOrphans(get) => return self.orphans(get),
             Request::GetRoster(_) => return self.respond_with_roster(replica.roster()).await,
 
+            // These responses have no body.
             Request::Flush(flush) => self.respond_to_flush(from, flush, body).await,
             Request::RunQuery(query) => self.run_query(query, holder).await,
             Request::LeasedQuery(query) => self.leased_query(query, holder).await,
@@ -183,6 +205,9 @@ impl Server {
         (response, Bytes::new())
     }
 
+    // --- handlers
+
+    /// Propose a command that another node has forwarded, or has made itself.
     async fn respond_to_propose(
         &self,
         from: Option<NodeId>,
@@ -190,6 +215,7 @@ impl Server {
         body: Bytes,
         heard: Option<ClusterTime>,
     ) -> (Response, Bytes) {
+        // A node may propose two commands that no client may: a recall, and the report of its own start.
         let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
         let outcome = match may_be_proposed(&request, &body, heard) {
             Err(refusal) if !is_recall && !is_own_start(from, &request) => Ok(Err(refusal)),
@@ -200,7 +226,8 @@ impl Server {
 
     async fn respond_to_submit(&self, submit: Submit, body: Bytes, heard: Option<ClusterTime>) -> (Response, Bytes) {
         let tried = self.submit(submit.request, body, heard, deadline(submit.wait_ms)).await;
-        (respond::<Submit>(tried.map(|outcome| Executed { outcome, uncertain: false })), self.time())
+        let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
+        (respond::<Submit>(executed), self.time())
     }
 
     async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
@@ -233,8 +260,8 @@ impl Server {
         holder: SessionId,
     ) -> (Response, Bytes) {
         let read = self.inner.reader.read(range, self.read_options(freshness, holder, wait_ms)).boxed();
-        let read = read.map_ok(|read| read.map(|(leased, bytes)| (leased.head, bytes)));
-        self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await)
+        let without_dependencies = read.map_ok(|result| result.map(|(leased, bytes)| (leased.head, bytes)));
+        self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, without_dependencies).await)
     }
 
     async fn leased_read(&self, LeasedRead { range, wait_ms }: LeasedRead, holder: SessionId) -> (Response, Bytes) {
@@ -271,21 +298,30 @@ impl Server {
 
     async fn await_change(&self, AwaitChange { seen, wait_ms }: AwaitChange) -> Response {
         let mut applied = self.inner.replica.applied();
-        // Without a change in time, this is the old index.
+        // If the time is up without a change, the response has the old index.
         let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
         respond::<AwaitChange>(Ok(*applied.borrow()))
     }
 
+    /// Respond with the waiting lock requests of a session, once their hash differs from `seen`, or the time is up.
     async fn await_locks(&self, AwaitLocks { session, seen, count_max, wait_ms }: AwaitLocks) -> Response {
-        let (replica, until) = (&self.inner.replica, deadline(wait_ms));
+        let replica = &self.inner.replica;
+        let until = deadline(wait_ms);
         let mut applied = replica.applied();
         loop {
             let state = replica.state();
-            let (all_locks, (waits, hash)) = (state.locks_hash(), state.lock_waits(session, count_max.into()));
+            let hash_of_all_locks = state.locks_hash();
+            let (waits, hash) = state.lock_waits(session, count_max.into());
             drop(state);
-            let changed =
-                async { while applied.changed().await.is_ok() && replica.state().locks_hash() == all_locks {} };
-            if hash != seen || Instant::now() >= until || timeout_at(until.into(), changed).await.is_err() {
+            if hash != seen || Instant::now() >= until {
+                return respond::<AwaitLocks>(Ok((waits, hash)));
+            }
+
+            // List the requests again only after an entry has changed some lock.
+            let any_lock_changed =
+                async { while applied.changed().await.is_ok() && replica.state().locks_hash() == hash_of_all_locks {} };
+            let has_timed_out = timeout_at(until.into(), any_lock_changed).await.is_err();
+            if has_timed_out {
                 return respond::<AwaitLocks>(Ok((waits, hash)));
             }
         }
@@ -293,18 +329,22 @@ impl Server {
 
     fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> (Response, Bytes) {
         let orphans = self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX);
+        // Any body asks the mount for its open files.
         let body = if self.inner.open_files_poll.is_running() { Bytes::from_static(b"census") } else { Bytes::new() };
         (respond::<GetOrphans>(Ok(orphans)), body)
     }
 
+    /// Whether an idle mount may renew its session seldom, because the session holds nothing.
     fn may_idle(&self, MayRest { session, heard }: MayRest) -> Response {
+        let state = self.inner.replica.state();
         // A node that is cut off would not learn that the session has come to hold a deleted file.
-        let (state, is_connected) = (self.inner.replica.state(), self.inner.replica.hears_leader(LEADERLESS_TIME));
-        respond::<MayRest>(Ok(is_connected && state.cluster_time() >= heard && state.may_rest(session)))
+        let is_connected = self.inner.replica.hears_leader(LEADERLESS_TIME);
+        let is_up_to_date = is_connected && state.cluster_time() >= heard;
+        respond::<MayRest>(Ok(is_up_to_date && state.may_rest(session)))
     }
 
     async fn open_files(&self) -> Response {
-        let reports = self.inner.open_files_poll.take().await;
+        let reports = self.inner.open_files_poll.collect().await;
         let state = self.inner.replica.state();
         let labelled = |(session, files)| Some(OpenFiles { label: state.session_label(session)?.into(), files });
         respond::<ListOpenFiles>(Ok(reports.into_iter().filter_map(labelled).collect()))
@@ -316,8 +356,8 @@ impl Server {
     }
 
     async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {
-        let users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
-        let users = self.with_state(Freshness::Linearizable, deadline(wait_ms), |_| Vec::new(), users);
+        let find_users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
+        let users = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, find_users);
         respond::<GetUsersOfDeleted>(users.boxed().await)
     }
 
@@ -327,9 +367,11 @@ impl Server {
 
     async fn hash(&self, GetHash { index, wait_ms }: GetHash) -> Response {
         let is_applied = self.inner.replica.wait_applied(index, deadline(wait_ms)).await;
-        respond::<GetHash>(Ok(is_applied.then(|| self.inner.replica.hash_at(index)).flatten()))
+        let hash = if is_applied { self.inner.replica.hash_at(index) } else { None };
+        respond::<GetHash>(Ok(hash))
     }
 
+    /// Respond to `GetRoster` with this roster. The body has the ids of the witnesses.
     pub(crate) async fn respond_with_roster(&self, roster: Roster) -> (Response, Bytes) {
         if self.inner.replica.is_witness() {
             sleep(WITNESS_ROSTER_DELAY).await;
@@ -363,15 +405,19 @@ impl Server {
         respond::<ChangeMembers>(within(deadline(wait_ms), changed).await)
     }
 
-    /// The body for [`Response::time`].
+    // --- what the handlers share
+
+    /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
+    /// leader (see [`Response::time`]). The body is empty until the cluster's format has barriers.
     pub(crate) fn time(&self) -> Bytes {
         let state = self.inner.replica.state();
-        let own = (state.format() >= Command::Barrier.format()).then(|| state.cluster_time());
+        let has_barriers = state.format() >= Command::Barrier.format();
+        let own = if has_barriers { Some(state.cluster_time()) } else { None };
         let newest = own.max(*self.inner.leader.links.heard.lock());
         newest.map_or_else(Bytes::new, |time| Bytes::copy_from_slice(&time.0.to_le_bytes()))
     }
 
-    /// As [`respond`], for a response with bytes of a file.
+    /// As [`respond`], for a read of a file. The bytes become the body of the response, and count as traffic.
     fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(
         &self,
         read: Tried<(H, Bytes)>,
@@ -386,47 +432,55 @@ impl Server {
         }
     }
 
+    /// Keep a view for a client that may read what is below `path`.
     pub(crate) async fn keep_view(&self, KeepView { wait_ms }: KeepView, path: Bytes) -> Response {
         let kept = self.inner.reader.keep_view(path, self.shorten_if_lagging(deadline(wait_ms))).boxed();
         respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
     }
 
-    /// Look at this node's state, as fresh as requested. `look` returns also what its result depends on.
+    /// Compute a value from this node's state, as fresh as requested. [`Reader::with_state`] explains the two functions.
     pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
         deadline: Instant,
-        blocks: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
-        look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
+        blockers: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
+        evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
         let options = ReadOptions { freshness, holder: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
-        let look = self.inner.reader.with_state(options, blocks, look).map_ok(|local| local.value).boxed();
-        self.unless_leaderless(freshness, look).await
+        let value = self.inner.reader.with_state(options, blockers, evaluate).map_ok(|local| local.value).boxed();
+        self.unless_leaderless(freshness, value).await
     }
 
-    /// Each request begins as a linearizable read. So a watcher leaves a node that is cut off, and the node keeps its
-    /// lease, with which it learns of commits at once.
+    /// Return the events that follow an entry. If there are none, wait for half of the request's time.
     async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
         let AwaitEvents { path, after, except, wait_ms } = request;
-        let (until, deadline) = (deadline(wait_ms / 2), deadline(wait_ms));
-        // Without dependencies, a node with a lease need not wait for the entries that it has heard of.
-        let is_enough = |applied| after.is_some_and(|after| after <= applied);
-        let look = |state: &Arc<State>| (state.applied(), is_enough(state.applied()).then(Vec::new));
-        let newest = self.with_state(Freshness::Linearizable, deadline, |_| Vec::new(), look).await?;
+        let wait_until = deadline(wait_ms / 2);
+
+        // Each request begins with a linearizable read of the applied index. So a watcher leaves a node that is cut off,
+        // and the node keeps its lease, with which it learns of commits at once.
+        let applied_index = |state: &Arc<State>| {
+            // Any state that has reached `after` is new enough. With an empty list of dependencies, a node with a lease
+            // does not wait for the further entries that it has heard of.
+            let has_reached_after = after.is_some_and(|after| after <= state.applied());
+            let dependencies = if has_reached_after { Some(Vec::new()) } else { None };
+            (state.applied(), dependencies)
+        };
+        let newest = self.with_state(Freshness::Linearizable, deadline(wait_ms), no_blockers, applied_index).await?;
+
         Ok(match after {
             None => Ok(Events { events: Vec::new(), through: newest }),
             Some(after) if after > newest => Err(Gap::Future { newest }),
-            Some(after) => self.inner.replica.history().wait(&path, after, except, until).await,
+            Some(after) => self.inner.replica.history().wait(&path, after, except, wait_until).await,
         })
     }
 
-    /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so
-    /// that the client asks another one.
+    /// The deadline for an answer from this node's state. It is near while the node lags behind, so that the client soon
+    /// asks another node.
     fn shorten_if_lagging(&self, deadline: Instant) -> Instant {
         if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
 
-    /// An answer that may need the leader, unless this node no longer hears of one.
+    /// Wait for an answer. If the freshness needs a leader, fail as soon as this node no longer hears of one.
     async fn unless_leaderless<T>(
         &self,
         freshness: Freshness,
@@ -443,8 +497,8 @@ impl Server {
         }
     }
 
-    /// Resolves when this node has not heard of a leader for some time. The leader may be alive and within reach of
-    /// another node that this node's clients can reach.
+    /// Resolves when this node has not heard of a leader for some time. Its clients should then try another node, which
+    /// may still reach the leader.
     async fn until_leaderless(&self) {
         sleep(LEADER_TIME_MIN).await;
         while self.inner.replica.hears_leader(LEADERLESS_TIME) {
@@ -452,6 +506,7 @@ impl Server {
         }
     }
 
+    /// Check a client's command, and have the leader propose it. `heard` is the newest cluster time that the client knows.
     pub(crate) async fn submit(
         &self,
         request: fs::Request,
@@ -461,31 +516,38 @@ impl Server {
     ) -> Tried<Reply> {
         let replica = &self.inner.replica;
         let is_too_new = || request.command.format() > replica.state().format();
-        // A new cluster gets its format before its first session, which has the number of the entry that has opened it.
-        if is_too_new() && !replica.wait_applied(fs::LogIndex(request.session.0), self.shorten_if_lagging(deadline)).await {
-            return Err(Unavailable::Lagging.into());
+        // This node may not have applied the entry that sets the format. A new cluster gets its format before its first
+        // session, and a session has the index of the entry that opened it. So wait for that entry.
+        if is_too_new() {
+            let session_entry = fs::LogIndex(request.session.0);
+            let is_applied = replica.wait_applied(session_entry, self.shorten_if_lagging(deadline)).await;
+            if !is_applied {
+                return Err(Unavailable::Lagging.into());
+            }
         }
+
         self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
-        let refused = match may_be_proposed(&request, &body, heard) {
-            // The leader may run an earlier release, which could not read the command.
-            Ok(()) if is_too_new() => Some(Refusal::Unsupported),
-            checked => checked.err(),
-        };
-        if let Some(refusal) = refused {
+        if let Err(refusal) = may_be_proposed(&request, &body, heard) {
             return Ok(Err(refusal));
         }
-        // A snapshot needs all delegations at once, and their holders would borrow again during the client's pause.
-        let again = matches!(request.command, Command::Snapshot(_)).then(|| request.clone());
+        // The leader may run an earlier release, which could not read the command.
+        if is_too_new() {
+            return Ok(Err(Refusal::Unsupported));
+        }
+
+        // A command that needs a delegated inode is refused, which recalls the delegation. The node then waits for the end
+        // of the delegation, and leaves the next try to the client. Only a snapshot is proposed again here: it needs all
+        // delegations to have ended at once, and their holders would borrow again during the client's pause.
+        let snapshot = if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
         let mut next = Some(request);
         while let Some(request) = next {
-            match self.inner.leader.propose(request, body.clone(), heard, deadline, self.until_leaderless()).await? {
-                Err(Refusal::Delegated(blocked)) => {
-                    let ended =
-                        self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + RECALL_TRY_TIME));
-                    next = ended.await.ok().and_then(|()| again.clone());
-                }
-                outcome => return Ok(outcome),
-            }
+            let outcome =
+                self.inner.leader.propose(request, body.clone(), heard, deadline, self.until_leaderless()).await?;
+            let Err(Refusal::Delegated(blocked)) = outcome else { return Ok(outcome) };
+
+            let until = deadline.min(Instant::now() + RECALL_TRY_TIME);
+            let has_ended = self.inner.reader.delegations.wait_until_ended(blocked, until).await.is_ok();
+            next = if has_ended { snapshot.clone() } else { None };
         }
         // The client sends the command again, if its caller still waits.
         Err(TryError::Borrowed)
@@ -505,12 +567,14 @@ impl Server {
         }
     }
 
-    /// Propose what no client may, wherever the leader is. `false`: not executed, or unknown.
+    /// Have the leader propose a command of this node itself, which no client may send. `false`: the command was not
+    /// executed, or its outcome is unknown.
     pub async fn propose_own(&self, command: Command, deadline: Instant) -> bool {
         let request = fs::Request::sessionless(command);
         matches!(self.inner.leader.propose(request, Bytes::new(), None, deadline, pending()).await, Ok(Ok(_)))
     }
 
+    /// Test the invariants of the state, and return the first one that does not hold.
     async fn check_state(&self) -> Result<Option<String>, TryError> {
         let one_at_a_time = self.inner.checking.clone().lock_owned().await;
         let state = self.inner.replica.state();
@@ -544,26 +608,35 @@ impl LocalNode for Server {
     }
 }
 
+/// For [`Server::with_state`], if no delegation can affect the value.
+pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
+    Vec::new()
+}
+
+/// Wait for `result` until the deadline. After that, the outcome is unknown.
 async fn within<T>(deadline: Instant, result: impl Future<Output = Result<T, TryError>>) -> Result<T, TryError> {
     timeout_at(deadline.into(), result).await.unwrap_or(Err(TryError::Unknown))
 }
 
-/// A node reports its own start. No other node may do so.
+/// Whether the request reports the start of the node that sent it. No node may report the start of another one.
 fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
     matches!(&request.command, Command::Node(NodeCommand::Start { node, .. }) if from == Some(*node))
         && request.session == SessionId(0)
 }
 
-/// Whether a client may send this request.
+/// Check that a client may send this request with this body.
 fn may_be_proposed(request: &fs::Request, body: &Bytes, heard: Option<ClusterTime>) -> Result<(), Refusal> {
-    let opens = matches!(request.command, Command::OpenSession { .. });
-    if request.command.is_for_nodes()
-        || matches!(request.command, Command::Queued(_))
-        || opens != (request.session == SessionId(0))
-    {
+    // Queued entries arrive only in a `Flush`.
+    if request.command.is_for_nodes() || matches!(request.command, Command::Queued(_)) {
         return Err(Refusal::Invalid);
     }
-    // The leader may have the body from a late try. Otherwise the leader refuses the request.
+    // `OpenSession` must come without a session, and every other command with one.
+    let opens_session = matches!(request.command, Command::OpenSession { .. });
+    let has_session = request.session != SessionId(0);
+    if opens_session == has_session {
+        return Err(Refusal::Invalid);
+    }
+    // A client repeats a late command without its body, which the leader may have kept. If not, the leader refuses it.
     if heard.is_some() && body.is_empty() {
         return Ok(());
     }

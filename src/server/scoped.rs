@@ -1,23 +1,27 @@
-//! Answers for clients whose keys are limited to a directory, or to reading.
+//! Answers for clients with a scoped certificate, which restricts them to a directory, to reading, or both.
 //!
-//! [`Subtree`](keelfs_fs::Subtree) shows such a client the directory as the whole tree. This file decides about all
-//! other requests: the match is exhaustive, and what is not clearly harmless is refused.
+//! [`Subtree`](keelfs_fs::Subtree) shows such a client its directory as the whole tree. For example, the certificate is
+//! scoped to `/app`, and the client looks up `config` in its root: it gets `/app/config`. A command is first *admitted*,
+//! which checks that it stays within `/app`, and then goes to the ordinary [`Server`]. This file also decides about all
+//! other requests: its `match` is exhaustive, and refuses what is not clearly harmless.
 //!
 //! Decisions:
 //!
 //! * A request is checked against a linearizable state, then it is executed. A file that somebody moves out of the
 //!   directory in between may still be changed.
-//! * No leases. A client with a lease hears of every change in the whole tree, and each change waits for it. Cost:
-//!   mounts with a limited key ask a node for each read.
-//! * Each check follows the names of a file up to the directory, however many and however deep they are. So it is a
-//!   long computation ([`compute`]).
-//! * A session belongs to the key that has opened it. Its label shows which one, so all nodes know.
-//! * A deleted file that is still open has no place in the tree. The node remembers which files a key has used, and
-//!   which content it has seen. Cost: the mount loses such a file when it changes to another node.
-//! * A key reads and ends only the views that it has kept. ScopedServer keys together get half of the views, so that they
-//!   cannot prevent the backup of the whole tree.
+//! * Scoped clients get no leases. A client with a lease hears of every change in the whole tree, and each change waits
+//!   for that client. Cost: a mount with a scoped certificate asks a node for each read.
+//! * Each check follows the names of a file up to the directory, however many and however deep they are. So a check runs
+//!   as a long computation ([`compute`]).
+//! * A session belongs to the certificate that has opened it. The session's label ends with the id of that certificate,
+//!   so all nodes know the owner.
+//! * A deleted file that is still open has no path, so no check can tell whether it lies within the directory. Instead,
+//!   the node remembers which files a certificate has used, and in which version. Cost: the mount loses such a file when
+//!   it moves to another node.
+//! * A certificate can read and end only the views that it has kept. All scoped certificates together get half of the
+//!   views, so that they cannot prevent the backup of the whole tree.
 
-use super::requests::{Server, respond};
+use super::requests::{Server, no_blockers, respond};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -34,17 +38,21 @@ use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Files that are remembered for all limited keys together.
+/// The most used files that are remembered, for all scoped certificates together.
 const USED_MAX: usize = 65_536;
 
-/// Cloning is cheap.
+/// The number that identifies a certificate.
+type CertificateId = u64;
+
+/// Checks the requests of clients with scoped certificates, and passes those that are allowed to the [`Server`]. Cloning
+/// is cheap.
 #[derive(Clone)]
 pub struct ScopedServer {
     server: Server,
-    /// By key: the version of a file's content that was last seen with it.
-    used: Arc<Cache<(u64, Ino), LogIndex>>,
-    /// The key and the index of each view that a backup has kept.
-    views: Arc<Mutex<Vec<(u64, LogIndex)>>>,
+    /// The files that each certificate has used, each with the last version that the certificate has seen.
+    used: Arc<Cache<(CertificateId, Ino), LogIndex>>,
+    /// The views of scoped clients: the certificate that has kept each view, and the index of the view.
+    views: Arc<Mutex<Vec<(CertificateId, LogIndex)>>>,
 }
 
 impl ScopedServer {
@@ -52,7 +60,8 @@ impl ScopedServer {
         ScopedServer { server, used: Arc::new(Cache::new(USED_MAX)), views: Arc::default() }
     }
 
-    /// Answer one message, within the time that it allows. `key` identifies the key with this limit.
+    /// Answer one message, within the time that it allows. `key` identifies the client's certificate, and `limit` is the
+    /// scope of that certificate.
     #[inline(never)]
     pub fn handle(&self, key: u64, limit: Arc<Limit>, message: Message) -> BoxFuture<'static, Message> {
         let scoped = self.clone();
@@ -60,7 +69,8 @@ impl ScopedServer {
             let answered = match Server::decode(&message) {
                 Ok(request) => {
                     let (request, holder) = request.without_holder();
-                    Scope { scoped: &scoped, limit: &limit, key, holder }.answer(request, message.body).await
+                    let client = ScopedClient { scoped: &scoped, scope: &limit, certificate: key, holder };
+                    client.answer(request, message.body).await
                 }
                 Err(refused) => return refused,
             };
@@ -73,23 +83,31 @@ impl ScopedServer {
     }
 }
 
-/// What one client may see and do.
-struct Scope<'a> {
+/// The client of one request, and what its certificate allows.
+struct ScopedClient<'a> {
     scoped: &'a ScopedServer,
-    limit: &'a Limit,
-    key: u64,
-    /// A false one only gives this client old answers.
+    scope: &'a Limit,
+    certificate: CertificateId,
+    /// The session whose delegation the client claims to hold; 0: none. The claim is not checked, because a false claim
+    /// only gives this client old answers.
     holder: SessionId,
 }
 
-impl Scope<'_> {
+/// For [`State::subtree`], where the client needs no access to deleted files.
+fn no_orphans(_: Ino, _: LogIndex) -> bool {
+    false
+}
+
+impl ScopedClient<'_> {
+    /// Answer one request. Returns the response and its body. `Err` is the reason for refusing the whole message.
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
         let server = &self.scoped.server;
         let (request, heard) = request.without_time();
         let response = match request {
+            // Commands, queries and reads are checked against the scope.
             Request::Submit(Submit { request, wait_ms }) => {
-                let outcome = self.submit(request, body, heard, deadline(wait_ms)).await;
-                let executed = outcome.map(|outcome| Executed { outcome, uncertain: false });
+                let tried = self.submit(request, body, heard, deadline(wait_ms)).await;
+                let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
                 return Ok((respond::<Submit>(executed), server.time()));
             }
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
@@ -97,13 +115,14 @@ impl Scope<'_> {
             }
             Request::Flush(flush) => respond::<Flush>(self.flush(flush, body).await),
             Request::ReadFile(read) => return Ok(self.read(read).await),
+            Request::AwaitEvents(watch) => {
+                return Ok(server.answer(None, self.restrict_watch(watch).into(), body).await);
+            }
+
+            // These responses omit what the client must not learn about the rest of the cluster.
             Request::GetCapacity(GetCapacity { wait_ms }) => {
                 let Capacity { free_bytes, .. } = server.inner.reader.capacity(deadline(wait_ms)).await;
                 respond::<GetCapacity>(Ok(Capacity { total_bytes: free_bytes, free_bytes }))
-            }
-            // Numbers of deleted files. Their space is free only when all sessions have answered.
-            Request::GetOrphans(GetOrphans { session, .. }) if !self.owns(&server.inner.replica.state(), session) => {
-                respond::<GetOrphans>(Ok(Vec::new()))
             }
             Request::GetStatus(_) if !self.sees_all() => {
                 respond::<GetStatus>(Ok(Box::new(redacted_status((server.inner.status)()))))
@@ -111,13 +130,19 @@ impl Scope<'_> {
             Request::GetRoster(_) if !self.sees_all() => {
                 return Ok(server.respond_with_roster(redacted_roster(server.inner.replica.roster())).await);
             }
-            Request::ReportOpenFiles(report) if !self.owns(&server.inner.replica.state(), report.session) => {
-                respond::<ReportOpenFiles>(Ok(()))
+
+            // A request for the session of another certificate gets an empty response. A client does get the numbers of
+            // its own session's orphans, because their space is freed only when all sessions have answered.
+            Request::GetOrphans(GetOrphans { session, .. }) if !self.owns(session) => {
+                respond::<GetOrphans>(Ok(Vec::new()))
             }
-            // No session has the number 0, so the list is empty, as for a session that has ended.
-            Request::AwaitLocks(wait) if !self.owns(&server.inner.replica.state(), wait.session) => {
+            Request::ReportOpenFiles(report) if !self.owns(report.session) => respond::<ReportOpenFiles>(Ok(())),
+            Request::AwaitLocks(wait) if !self.owns(wait.session) => {
+                // No session has the number 0, so the list is empty, as for a session that has ended.
                 return Ok(server.answer(None, AwaitLocks { session: SessionId(0), ..wait }.into(), body).await);
             }
+
+            // These requests are harmless, except for the cases above.
             Request::GetOrphans(_)
             | Request::AwaitLocks(_)
             | Request::MayRest(_)
@@ -127,14 +152,8 @@ impl Scope<'_> {
             | Request::GetRoster(_)
             | Request::GetFormat(_)
             | Request::GetClock(_) => return Ok(server.answer(None, request, body).await),
-            Request::AwaitEvents(watch) => {
-                let names = self.limit.path.split(|byte| *byte == b'/').chain(watch.path.split(|byte| *byte == b'/'));
-                let path = names.filter(|name| !name.is_empty()).flat_map(|name| [b"/", name].concat()).collect();
-                // Otherwise the events that are missing would show who has made them.
-                let is_own = self.owns(&server.inner.replica.state(), watch.except);
-                let except = if is_own { watch.except } else { SessionId(0) };
-                return Ok(server.answer(None, AwaitEvents { path, except, ..watch }.into(), body).await);
-            }
+
+            // A client can use only its own views.
             Request::KeepView(keep) => self.keep_view(keep).await,
             Request::EndView(EndView { at }) => respond::<EndView>(Ok(self.end_view(at))),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(Ok(self.query_view(at, &query))),
@@ -142,6 +161,8 @@ impl Scope<'_> {
                 Ok(_) => return Ok(server.answer(None, read.into(), body).await),
                 Err(refusal) => respond::<ReadView>(Ok(Err(refusal))),
             },
+
+            // These requests need a certificate that may read the whole tree.
             Request::GetHash(_)
             | Request::GetMembers(_)
             | Request::CheckState(_)
@@ -151,10 +172,12 @@ impl Scope<'_> {
             {
                 return Ok(server.answer(None, request, body).await);
             }
+
+            // All other requests are refused.
             Request::ChangeMembers(_) => respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>(
                 "the certificate of this client does not allow it".into(),
             ))),
-            // The client then keeps no answers, as with nodes of earlier releases.
+            // After this refusal the client caches nothing, as with nodes of earlier releases.
             Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a scoped certificate keep no answers");
             }
@@ -179,46 +202,64 @@ impl Scope<'_> {
         Ok((response, Bytes::new()))
     }
 
-    /// Whether the key is only limited to reading.
+    /// Whether the scope is the whole tree, so that the certificate only forbids changes.
     fn sees_all(&self) -> bool {
-        self.limit.path == b"/"
+        self.scope.path == b"/"
+    }
+
+    /// Translate a request for events from the client's directory to the whole tree.
+    fn restrict_watch(&self, watch: AwaitEvents) -> AwaitEvents {
+        let is_slash = |byte: &u8| *byte == b'/';
+        let names = self.scope.path.split(is_slash).chain(watch.path.split(is_slash));
+        let path = names.filter(|name| !name.is_empty()).flat_map(|name| [b"/", name].concat()).collect();
+        // If a client could leave out any session, the missing events would show who has made them.
+        let except = if self.owns(watch.except) { watch.except } else { SessionId(0) };
+        AwaitEvents { path, except, ..watch }
     }
 
     // --- files that were deleted
 
+    /// Whether this certificate has seen this version of the file, or a later one. Then it may use the file as an orphan.
     fn has_used(&self, ino: Ino, version: LogIndex) -> bool {
-        self.scoped.used.get(&(self.key, ino)).is_some_and(|seen| seen >= version)
+        self.scoped.used.get(&(self.certificate, ino)).is_some_and(|seen| seen >= version)
     }
 
-    /// The client has seen or written this content. Once a file is deleted, only those who have it open can change it.
+    /// Remember that the client has seen or written this version of a file.
     fn remember(&self, Attributes { ino, nlink, version, .. }: &Attributes) {
+        // A client that has seen a file as deleted may also see all later versions, because only those who have the file
+        // open can still change it.
         const DELETED: LogIndex = LogIndex(u64::MAX);
-        let (key, seen) = ((self.key, *ino), if *nlink == 0 { DELETED } else { *version });
+        let key = (self.certificate, *ino);
+        let seen = if *nlink == 0 { DELETED } else { *version };
+
         // Replies may come in another order than the changes were made.
-        let is_older = |before: LogIndex| before != DELETED && before > seen;
-        if !self.scoped.used.get(&key).is_some_and(is_older) {
+        let knows_later_version = self.scoped.used.get(&key).is_some_and(|known| known != DELETED && known > seen);
+        if !knows_later_version {
             self.scoped.used.insert(key, seen);
         }
     }
 
     // --- reads
 
+    /// Answer a query as if the client's directory were the whole tree.
     async fn query(&self, query: &Query, freshness: Freshness, until: Instant) -> Tried<Answer> {
-        let orphans = |ino, version| self.has_used(ino, version);
-        let answer = |state: &Arc<State>| match state.subtree(&self.limit.path, &orphans) {
+        let may_use_orphan = |ino, version| self.has_used(ino, version);
+        let evaluate = |state: &Arc<State>| match state.subtree(&self.scope.path, &may_use_orphan) {
             Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
         };
-        let blocks = |state: &State| {
+        let blockers = |state: &State| {
+            // Without delegations, only the test of a lock can be blocked: by the courtesy of a silent mount.
             if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
-            match state.subtree(&self.limit.path, &orphans) {
+            match state.subtree(&self.scope.path, &may_use_orphan) {
                 Ok(subtree) => compute(|| subtree.blockers(query, self.holder)),
-                Err(_) => self.blocks_root(state),
+                Err(_) => self.blockers_of_root(state),
             }
         };
-        let answer = self.scoped.server.with_state(freshness, until, blocks, answer).await?;
+
+        let answer = self.scoped.server.with_state(freshness, until, blockers, evaluate).await?;
         if let Ok(Answer::Attributes(attributes)) = &answer
             && attributes.ino.snapshot().is_none()
         {
@@ -227,15 +268,16 @@ impl Scope<'_> {
         Ok(answer)
     }
 
-    /// The creation of the client's root may still be queued.
-    fn blocks_root(&self, state: &State) -> Vec<fs::Blocked> {
-        state.blockers(&Query::Resolve { path: self.limit.path.clone().into() }, self.holder)
+    /// The delegations to recall if the client's directory does not exist. Its creation may still be in a holder's queue.
+    fn blockers_of_root(&self, state: &State) -> Vec<fs::Blocked> {
+        state.blockers(&Query::Resolve { path: self.scope.path.clone().into() }, self.holder)
     }
 
-    /// The file must lie within the directory before and after it is read: somebody may move it out and write secrets
-    /// to it meanwhile.
+    /// Read from a file. The file must lie within the directory before and after the read: somebody may move it out, and
+    /// write secrets to it meanwhile.
     async fn read(&self, read: ReadFile) -> (Response, Bytes) {
         let refused = |result| (respond::<ReadFile>(result), Bytes::new());
+        // This query succeeds only for a file within the directory.
         let attributes = Query::Attributes { ino: read.range.ino };
         match self.query(&attributes, read.freshness, deadline(read.wait_ms)).await {
             Ok(Ok(Answer::Attributes(found))) if found.ino.live() == Ino::ROOT => {
@@ -245,8 +287,10 @@ impl Scope<'_> {
             Ok(Err(refusal)) => return refused(Ok(Err(refusal))),
             Err(error) => return refused(Err(error)),
         }
-        let (response, body) =
-            self.scoped.server.answer(None, Request::from(read).with_holder(self.holder), Bytes::new()).await;
+
+        let request = Request::from(read).with_holder(self.holder);
+        let (response, body) = self.scoped.server.answer(None, request, Bytes::new()).await;
+
         match self.query(&attributes, Freshness::Nearest, Instant::now()).await {
             Ok(Ok(_)) => (response, body),
             _ => refused(Ok(Err(Refusal::NoSuchInode))),
@@ -255,37 +299,45 @@ impl Scope<'_> {
 
     // --- backups
 
+    /// Keep a view for this certificate, unless the scoped certificates have used up their share of the views.
     async fn keep_view(&self, keep: KeepView) -> Response {
-        let ScopedServer { server, views, .. } = self.scoped;
-        let response = server.keep_view(keep, self.limit.path.clone().into()).await;
+        let server = &self.scoped.server;
+        let response = server.keep_view(keep, self.scope.path.clone().into()).await;
         let Response::View(Some(at)) = response else { return response };
-        let (mut kept, all) = (views.lock(), server.inner.replica.views());
-        kept.retain(|(_, at)| all.contains(*at));
-        if kept.len() >= VIEWS_MAX / 2 {
-            all.end(at);
+
+        let mut scoped_views = self.scoped.views.lock();
+        let all_views = server.inner.replica.views();
+        // Forget the views that the node has ended by itself.
+        scoped_views.retain(|(_, index)| all_views.contains(*index));
+        if scoped_views.len() >= VIEWS_MAX / 2 {
+            all_views.end(at);
             return Response::View(None);
         }
-        kept.push((self.key, at));
+        scoped_views.push((self.certificate, at));
         response
     }
 
+    /// End a view, and return its index. `None`: this certificate has kept no view at this index.
     fn end_view(&self, at: LogIndex) -> Option<LogIndex> {
-        let mut kept = self.scoped.views.lock();
-        let own = kept.iter().position(|view| *view == (self.key, at))?;
-        kept.swap_remove(own);
+        let mut scoped_views = self.scoped.views.lock();
+        let position = scoped_views.iter().position(|view| *view == (self.certificate, at))?;
+        scoped_views.swap_remove(position);
         self.scoped.server.inner.replica.views().end(at);
         Some(at)
     }
 
     fn query_view(&self, at: LogIndex, query: &Query) -> Result<Answer, Refusal> {
-        let is_own = self.scoped.views.lock().contains(&(self.key, at));
-        let state =
-            is_own.then(|| self.scoped.server.inner.replica.views().get(at)).flatten().ok_or(Refusal::SessionEnded)?;
-        compute(|| state.subtree(&self.limit.path, &|_, _| false)?.answer(query).value)
+        let is_own = self.scoped.views.lock().contains(&(self.certificate, at));
+        if !is_own {
+            return Err(Refusal::SessionEnded);
+        }
+        let state = self.scoped.server.inner.replica.views().get(at).ok_or(Refusal::SessionEnded)?;
+        compute(|| state.subtree(&self.scope.path, &no_orphans)?.answer(query).value)
     }
 
     // --- changes
 
+    /// Check a command against the scope, and have it executed.
     async fn submit(
         &self,
         request: fs::Request,
@@ -294,12 +346,13 @@ impl Scope<'_> {
         until: Instant,
     ) -> Tried<Reply> {
         let server = &self.scoped.server;
-        if self.limit.read_only && !only_reads(&request) {
+        if self.scope.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
         }
-        if request.session != SessionId(0) && !self.owns_session(request.session, until).await? {
+        if request.session != SessionId(0) && !self.owns_once_applied(request.session, until).await? {
             return Ok(Err(Refusal::SessionEnded));
         }
+
         let command = match request.command {
             Command::OpenSession { label } => Command::OpenSession { label: self.label(&label) },
             command => match self.admit(&command, until).await? {
@@ -313,95 +366,120 @@ impl Scope<'_> {
         })
     }
 
-    async fn owns_session(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
-        let replica = &self.scoped.server.inner.replica;
-        // A session has the number of the entry that has opened it.
-        let is_known = replica.wait_applied(LogIndex(session.0), until).await;
-        if is_known { Ok(self.owns(&replica.state(), session)) } else { Err(Unavailable::Lagging.into()) }
-    }
-
-    /// The state machine grants only what lies within the root, and lets queued changes use nothing else.
+    /// Pass on the queued entries of write-behind. The node only adds the client's directory to each grant. The state
+    /// machine then grants only what lies within that directory, and lets queued changes use nothing else.
     async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::Receipt>> {
-        let (server, until) = (&self.scoped.server, deadline(flush.wait_ms));
-        if self.limit.read_only {
+        let server = &self.scoped.server;
+        let until = deadline(flush.wait_ms);
+        if self.scope.read_only {
             return Ok(Err(Refusal::ReadOnly));
         }
-        if !self.owns_session(flush.session, until).await? {
+        if !self.owns_once_applied(flush.session, until).await? {
             return Ok(Err(Refusal::SessionEnded));
         }
-        let root = |state: &Arc<State>| {
-            (state.subtree(&self.limit.path, &|_, _| false).map_or(Ino(0), |subtree| subtree.root()), None)
-        };
+
         for entry in &mut flush.entries {
             match &mut entry.step {
-                QueuedStep::Grant(grant) => {
-                    grant.within = Some(server.with_state(Freshness::Linearizable, until, |_| Vec::new(), root).await?)
-                }
-                // The client may delete a file before it has asked for it. This version counts only within its root.
+                QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
+                // The client may delete a file that it has created, before any query has shown the file to this node. So
+                // the file is remembered now, with the version 0, which counts only within the client's directory.
                 QueuedStep::Changes(changes) => {
-                    let made = changes.iter().filter_map(|change| change.made);
-                    made.for_each(|ino| self.scoped.used.insert((self.key, ino), LogIndex(0)));
+                    for ino in changes.iter().filter_map(|change| change.made) {
+                        self.scoped.used.insert((self.certificate, ino), LogIndex(0));
+                    }
                 }
                 QueuedStep::Return => {}
             }
         }
-        server.flush(flush, body, false).await
+        let is_forwarded = false;
+        server.flush(flush, body, is_forwarded).await
     }
 
-    async fn admit(&self, command: &Command, until: Instant) -> Tried<Command> {
-        let orphans = |ino, version| self.has_used(ino, version);
-        let admit = |state: &Arc<State>| compute(|| state.admit(command, &self.limit.path, &orphans).into_parts());
-        let needs_root = !matches!(command, Command::KeepAlive { .. });
-        let blocks = |state: &State| {
-            let lacks_root = needs_root && state.subtree(&self.limit.path, &orphans).is_err();
-            if lacks_root { self.blocks_root(state) } else { Vec::new() }
+    /// The inode of the client's directory; 0 if that directory does not exist.
+    async fn root_inode(&self, until: Instant) -> Result<Ino, TryError> {
+        let find_root = |state: &Arc<State>| {
+            let root = state.subtree(&self.scope.path, &no_orphans).map_or(Ino(0), |subtree| subtree.root());
+            (root, None)
         };
-        self.scoped.server.with_state(Freshness::Linearizable, until, blocks, admit).await
+        self.scoped.server.with_state(Freshness::Linearizable, until, no_blockers, find_root).await
     }
 
-    /// Attributes in a reply as the client may see them.
+    /// Check that a command stays within the client's directory, and translate it for the whole tree.
+    async fn admit(&self, command: &Command, until: Instant) -> Tried<Command> {
+        let may_use_orphan = |ino, version| self.has_used(ino, version);
+        let admit =
+            |state: &Arc<State>| compute(|| state.admit(command, &self.scope.path, &may_use_orphan).into_parts());
+        let needs_root = !matches!(command, Command::KeepAlive { .. });
+        let blockers = |state: &State| {
+            let lacks_root = needs_root && state.subtree(&self.scope.path, &may_use_orphan).is_err();
+            if lacks_root { self.blockers_of_root(state) } else { Vec::new() }
+        };
+        self.scoped.server.with_state(Freshness::Linearizable, until, blockers, admit).await
+    }
+
+    /// The attributes of a reply, as the client may see them. For example, only the links within its directory count.
     async fn shown(&self, attributes: Attributes, until: Instant) -> Attributes {
         self.remember(&attributes);
         let replica = &self.scoped.server.inner.replica;
-        // The reply comes from the leader, and this node may not have the new names yet.
+        // The reply comes from the leader, and this node may not have the new names of the file yet.
         if attributes.kind != FileKind::Directory && attributes.nlink > 1 {
             replica.wait_applied(attributes.change, until).await;
         }
         let state = replica.state();
-        let subtree = state.subtree(&self.limit.path, &|_, _| false);
+        let subtree = state.subtree(&self.scope.path, &no_orphans);
         subtree.map_or(attributes, |subtree| compute(|| subtree.shown(attributes)))
     }
 
     // --- sessions
 
-    /// The end of the labels of this key's sessions.
-    fn mark(&self) -> String {
-        format!(", key {:016x}", self.key)
+    /// The text with which the labels of this certificate's sessions end.
+    fn label_suffix(&self) -> String {
+        format!(", key {:016x}", self.certificate)
     }
 
+    /// The label for a new session: the client's label, shortened if necessary, and the suffix.
     fn label(&self, label: &str) -> String {
-        let mark = self.mark();
-        let end = label.floor_char_boundary(SESSION_LABEL_BYTES_MAX - mark.len());
-        label[..end].to_owned() + &mark
+        let suffix = self.label_suffix();
+        let end = label.floor_char_boundary(SESSION_LABEL_BYTES_MAX - suffix.len());
+        label[..end].to_owned() + &suffix
     }
 
-    fn owns(&self, state: &State, session: SessionId) -> bool {
-        state.session_label(session).is_some_and(|label| label.ends_with(&self.mark()))
+    /// Whether this certificate has opened the session, according to this node's current state.
+    fn owns(&self, session: SessionId) -> bool {
+        let state = self.scoped.server.inner.replica.state();
+        state.session_label(session).is_some_and(|label| label.ends_with(&self.label_suffix()))
+    }
+
+    /// As [`Self::owns`], but first waits until this node has applied the entry that opened the session.
+    async fn owns_once_applied(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
+        // The number of a session is the index of that entry.
+        let is_applied = self.scoped.server.inner.replica.wait_applied(LogIndex(session.0), until).await;
+        if is_applied { Ok(self.owns(session)) } else { Err(Unavailable::Lagging.into()) }
     }
 }
 
-/// What a client needs to know of a node: not how much it stores, and where.
+/// The part of a node's status that a client needs. It omits how much the node stores, and where.
 fn redacted_status(status: NodeStatus) -> NodeStatus {
     let NodeStatus { cluster, node, address, version, replica, .. } = status;
     let ReplicaStatus { role, term, leader, free_bytes, storage_full, .. } = replica;
-    let replica = ReplicaStatus { role, term, leader, free_bytes, storage_full, ..ReplicaStatus::default() };
-    let (pid, incarnation, run, holds, mounts, cs733) = (0, 0, 0, 0, Vec::new(), None);
-    NodeStatus { cluster, node, address, version, pid, incarnation, run, holds, mounts, cs733, replica }
+    NodeStatus {
+        cluster,
+        node,
+        address,
+        version,
+        pid: 0,
+        incarnation: 0,
+        run: 0,
+        holds: 0,
+        mounts: Vec::new(),
+        cs733: None,
+        replica: ReplicaStatus { role, term, leader, free_bytes, storage_full, ..ReplicaStatus::default() },
+    }
 }
 
-/// The addresses of the nodes, which a client needs when its node fails, and which of them respond.
+/// The part of a roster that a client needs when its node fails: the addresses of the nodes, and which of them respond.
 fn redacted_roster(roster: Roster) -> Roster {
-    let entry = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, ..entry };
-    let nodes = roster.nodes.into_iter().map(|(node, known)| (node, entry(known))).collect();
+    let redact = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, ..entry };
+    let nodes = roster.nodes.into_iter().map(|(node, entry)| (node, redact(entry))).collect();
     Roster { nodes, ..roster }
 }

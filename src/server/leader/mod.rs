@@ -1,8 +1,12 @@
-//! Requests of this node to the leader, one try each. Clients repeat them.
+//! Requests of this node to the leader: to propose a command or queued entries, and to get a read index.
 //!
-//! Decision: a try ends as soon as another leader is known, not only when its time is up. The old leader may be paused
-//! with its connections open, and the new one is known within an election. Cost: the log may contain the command twice,
-//! if the old leader's entry survives too. The session's sequence number prevents a second execution.
+//! If this node leads, a request goes to its own replica, and otherwise through a connection. Each function makes one
+//! try. Only clients repeat requests.
+//!
+//! Decision: a try ends as soon as another leader is known, not only when its time is up. For example, this node has
+//! forwarded a write to node 1, whose process is then paused with its connections open. Node 2 is elected. The try fails
+//! at once with [`TryError::Unknown`], and the client's next try reaches node 2. Cost: the log may contain the command
+//! twice, if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -11,7 +15,7 @@ use keelfs_base::limits::COMMAND_BYTES_MAX;
 use keelfs_base::timing::{ELECTION_TIMEOUT_MAX, HEARTBEAT_INTERVAL};
 use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Identity, NodeId};
-use keelfs_protocol::links::{ConnectionKind, Links, Destination, lost};
+use keelfs_protocol::links::{ConnectionKind, Destination, Links, lost};
 use keelfs_protocol::{
     Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, Tried, TryError, Unavailable,
     wait_ms,
@@ -26,10 +30,10 @@ use tokio::time::{timeout, timeout_at};
 
 /// How long the leader may take to return how many bytes can be written.
 const WRITABLE_TIME: Duration = Duration::from_secs(2);
-/// A leader whose process has ended is replaced right after the voter lease.
+/// How long it takes at most to replace a leader whose process has ended. The election starts when its trust ends.
 const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_INTERVAL);
 
-/// What this module uses of a replica. Tests have a scripted one.
+/// The functions of a replica that this module uses. The trait exists so that tests can script a replica.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
     fn propose(
         &self,
@@ -37,7 +41,9 @@ pub(crate) trait Proposer: Clone + Send + Sync + 'static {
         body: Bytes,
         heard: Option<ClusterTime>,
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send;
+    /// `confirmed`: a majority must confirm that this replica leads, even if it is trusted.
     fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
+    /// The leader, as far as this replica knows one.
     fn leader(&self) -> watch::Receiver<Option<NodeId>>;
     fn address(&self, node: NodeId) -> Option<SocketAddr>;
 }
@@ -62,7 +68,9 @@ impl Proposer for Replica {
     }
 }
 
+/// Sends this node's requests to whichever node leads.
 pub(crate) struct LeaderClient<P> {
+    /// The id of this node.
     own: NodeId,
     replica: P,
     pub(crate) links: Links,
@@ -79,7 +87,8 @@ impl<P: Proposer> LeaderClient<P> {
         *self.replica.leader().borrow() == Some(self.own)
     }
 
-    /// Propose a command. `cut_off` resolves when this node no longer hears of any leader.
+    /// Have the leader propose a command. `heard` is the newest cluster time that the command's client knows. `cut_off`
+    /// resolves when this node no longer hears of any leader, which ends the try.
     pub(crate) async fn propose(
         &self,
         request: fs::Request,
@@ -107,6 +116,7 @@ impl<P: Proposer> LeaderClient<P> {
         self.delay_if_unreachable(leader, deadline, outcome).await
     }
 
+    /// Forward a command to a leader that is another node.
     async fn propose_at(
         &self,
         to: Destination,
@@ -127,40 +137,42 @@ impl<P: Proposer> LeaderClient<P> {
         let sent = self.links.call(to, message, deadline).await;
         let (response, _) = sent.map_err(|error| lost(&error))?;
         match Propose::from_response(response) {
-            // It may have stopped after it had sent the entry to others.
+            // The leader may have stopped after it had sent the entry to other nodes.
             Err(TryError::Stopped { .. } | TryError::Unreadable { .. }) => Err(TryError::Unknown),
             outcome => outcome,
         }
     }
 
-    /// Pass queued entries to the leader. `here` proposes them, if this node leads.
+    /// Pass queued entries to the leader. If this node leads, `propose_here` is called instead.
     pub(crate) async fn flush<F: Future<Output = Tried<Box<Receipt>>>>(
         &self,
-        (flush, body): (Flush, Bytes),
+        flush: Flush,
+        body: Bytes,
         deadline: Instant,
-        here: impl FnOnce(Flush, Bytes) -> F,
+        propose_here: impl FnOnce(Flush, Bytes) -> F,
     ) -> Tried<Box<Receipt>> {
         let leader = self.wait_for_leader(deadline).await?;
         let Some(address) = self.remote_address(leader)? else {
-            return self.while_leader_is(leader, deadline, here(flush, body)).await;
+            return self.while_leader_is(leader, deadline, propose_here(flush, body)).await;
         };
-        let asked = self.links.ask(Destination { address, node: Some(leader), lane: ConnectionKind::Queue }, flush, body, deadline);
-        let receipt = self.while_leader_is(leader, deadline, asked).await.map(|(receipt, _)| receipt);
+        let to = Destination { address, node: Some(leader), lane: ConnectionKind::Queue };
+        let forwarded = self.links.ask(to, flush, body, deadline);
+        let receipt = self.while_leader_is(leader, deadline, forwarded).await.map(|(receipt, _)| receipt);
         self.delay_if_unreachable(leader, deadline, receipt).await
     }
 
-    /// A log index at or above everything that completed before this call; `confirmed`: by a majority.
-    /// [`TryError::Unknown`]: another try may succeed.
+    /// A log index at or above that of every change that completed before this call. `confirmed`: a majority must confirm
+    /// that the leader still leads. After [`TryError::Unknown`], another try may succeed.
     pub(crate) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
         let leader = self.wait_for_leader(deadline).await?;
-        let confirmed = match self.remote_address(leader)? {
+        let requested = match self.remote_address(leader)? {
             None => Either::Left(self.replica.read_index(confirmed)),
             Some(address) => {
                 let to = Destination { address, node: Some(leader), lane: ConnectionKind::Confirm };
                 Either::Right(self.read_index_at(to, confirmed, deadline))
             }
         };
-        let index = self.while_leader_is(leader, deadline, confirmed).await;
+        let index = self.while_leader_is(leader, deadline, requested).await;
         match self.delay_if_unreachable(leader, deadline, index).await {
             Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
             Err(_) => Err(TryError::Unknown),
@@ -168,12 +180,13 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
+    /// Get a read index from a leader that is another node.
     async fn read_index_at(&self, to: Destination, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
-        let (wait_ms, none) = (wait_ms(deadline), Bytes::new());
+        let wait_ms = wait_ms(deadline);
         let (index, _) = if confirmed {
-            self.links.ask(to, ConfirmIndex { wait_ms }, none, deadline).await?
+            self.links.ask(to, ConfirmIndex { wait_ms }, Bytes::new(), deadline).await?
         } else {
-            self.links.ask(to, ReadIndex { wait_ms }, none, deadline).await?
+            self.links.ask(to, ReadIndex { wait_ms }, Bytes::new(), deadline).await?
         };
         Ok(index)
     }
@@ -181,7 +194,7 @@ impl<P: Proposer> LeaderClient<P> {
     /// The bytes that the disks of a majority have space for. `None`: this node leads, or the leader does not answer.
     pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
-        let address = self.remote_address(leader).ok()??;
+        let Ok(Some(address)) = self.remote_address(leader) else { return None };
         let to = Destination { address, node: Some(leader), lane: ConnectionKind::Small };
         let deadline = deadline.min(Instant::now() + WRITABLE_TIME);
         self.links.ask(to, GetWritable {}, Bytes::new(), deadline).await.ok().map(|(bytes, _)| bytes)
@@ -191,11 +204,13 @@ impl<P: Proposer> LeaderClient<P> {
     async fn wait_for_leader(&self, deadline: Instant) -> Result<NodeId, TryError> {
         let mut leader = self.replica.leader();
         let known = timeout_at(deadline.into(), leader.wait_for(Option::is_some)).await;
-        let known = known.ok().and_then(|known| *known.ok()?);
-        known.ok_or(TryError::NoMajority)
+        match known {
+            Ok(Ok(node)) => node.ok_or(TryError::NoMajority),
+            _ => Err(TryError::NoMajority),
+        }
     }
 
-    /// The address of another node; `None`: it is this one.
+    /// The address of a node. `None`: the node is this one.
     fn remote_address(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
         if node == self.own {
             Ok(None)
@@ -204,6 +219,7 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
+    /// Wait for `result`. If the deadline passes, or another node than `leader` leads, the outcome is unknown.
     async fn while_leader_is<T>(
         &self,
         leader: NodeId,
@@ -216,8 +232,8 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// If the leader was unreachable, hold the failure back until another node leads. The client then tries again at
-    /// once, instead of after one of its growing pauses.
+    /// Return `result`. But if it says that the leader was unreachable, first wait for another leader. The client's next
+    /// try then comes right after the election, instead of after one of the client's growing pauses.
     async fn delay_if_unreachable<T>(
         &self,
         leader: NodeId,
@@ -232,10 +248,12 @@ impl<P: Proposer> LeaderClient<P> {
         result
     }
 
-    /// Resolves when another node is known to lead.
+    /// Resolves when another node than `node` is known to lead.
     async fn until_replaced(&self, node: NodeId) {
         let mut leader = self.replica.leader();
-        if leader.wait_for(|known| known.is_some_and(|known| known != node)).await.is_err() {
+        let is_other = |known: &Option<NodeId>| known.is_some_and(|known| known != node);
+        let has_replica_stopped = leader.wait_for(is_other).await.is_err();
+        if has_replica_stopped {
             pending().await
         }
     }
