@@ -26,8 +26,8 @@ pub enum Failure {
     /// The node of this process has stopped or is stopping.
     #[error("keelfs has stopped: {0}")]
     Stopped(String),
-    /// The cluster works, but the call needs an inode that a client with write-behind has not returned in time. A command
-    /// will not be executed.
+    /// The cluster works, but the call needs an inode that a client with write-behind has not returned in time. A
+    /// command will not be executed.
     #[error("it is delegated to a mount with write-behind, which has not returned it in time: nothing was changed")]
     Borrowed,
     /// The call has waited behind earlier changes of this client, which are queued or in flight. A command will not be
@@ -63,8 +63,8 @@ pub enum TryError {
     /// The node has stopped or is stopping.
     #[error("the node has stopped: {why}")]
     Stopped { why: String },
-    /// Not done: the request needs an inode that a client with write-behind has not returned yet. Every other node would
-    /// wait for that inode too.
+    /// Not done: the request needs an inode that a client with write-behind has not returned yet. Every other node
+    /// would wait for that inode too.
     #[error("the file is delegated to a mount with write-behind")]
     Borrowed,
     /// Not done, although the cluster may have a majority. Another node may answer.

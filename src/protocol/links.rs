@@ -1,8 +1,8 @@
 //! Connections to nodes, kept open while they are used.
 //!
-//! The messages on one connection wait behind each other. For example, the renewal of a lease would come too late behind
-//! megabytes of a file. So a process has a separate connection to a node for each [`ConnectionKind`]. Each function here
-//! makes one try, and never repeats a request.
+//! The messages on one connection wait behind each other. For example, the renewal of a lease would come too late
+//! behind megabytes of a file. So a process has a separate connection to a node for each [`ConnectionKind`]. Each
+//! function here makes one try, and never repeats a request.
 
 use crate::errors::{TryError, Unavailable};
 use crate::request::{Call, Request};
@@ -121,7 +121,8 @@ impl Links {
             }
         };
 
-        // A response that cannot be decoded comes from a later release. The request has arrived, so its outcome is unknown.
+        // A response that cannot be decoded comes from a later release. The request has arrived, so its outcome is
+        // unknown.
         let decoded = Response::from_message(&response).unwrap_or_else(|e| {
             tracing::warn!("cannot decode the response of {}: {e}", to.address);
             Response::Unknown

@@ -2,8 +2,8 @@
 //!
 //! A message has a header and a body. The header is the encoded request or response, and the body has the data, such as
 //! the bytes of a file. Each request has a type of its own, and [`Call`] ties it to the type of its response. For
-//! example, a client sends [`ReadFile`] with a range of a file. The node responds with [`Response::Contents`], which has
-//! the version and the size of the file, and puts the bytes into the body.
+//! example, a client sends [`ReadFile`] with a range of a file. The node responds with [`Response::Contents`], which
+//! has the version and the size of the file, and puts the bytes into the body.
 //!
 //! Invariants:
 //!

@@ -161,8 +161,8 @@ requests! {
     TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
     /// As `ReadIndex`, after a majority has confirmed that the node leads.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
-    /// From a client with a cache: begin or renew the lease that has the number `client`. The client confirms that it has
-    /// dropped what the entries up to `dropped` touch. `None` gives the lease back.
+    /// From a client with a cache: begin or renew the lease that has the number `client`. The client confirms that it
+    /// has dropped what the entries up to `dropped` touch. `None` gives the lease back.
     RenewLease { client: u64, dropped: Option<u64> } -> Renewal(Renewal);
     /// As `RunQuery`, for a client that wants to cache the answer.
     LeasedQuery { query: Query, wait_ms: u32 } -> LeasedAnswer(Box<LeasedAnswer>);
@@ -172,7 +172,8 @@ requests! {
     GetClock {} -> Clock(u64);
     /// Get the node's metrics, in the text format of Prometheus.
     GetMetrics {} -> Metrics(String);
-    /// From a backup: keep the node's current state as a view, and return its index. `None`: the node has too many views.
+    /// From a backup: keep the node's current state as a view, and return its index. `None`: the node has too many
+    /// views.
     KeepView { wait_ms: u32 } -> View(Option<LogIndex>);
     /// From a backup: the view at this index is no longer needed.
     EndView { at: LogIndex } -> View(Option<LogIndex>);
@@ -184,8 +185,8 @@ requests! {
     /// sequence number `first` on.
     NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
     /// Get the events at or below a path that follow the entry `after` (`None`: the newest entry). The events of the
-    /// session `except` are left out, because its kernel has raised them. If there are no events, the node waits for half
-    /// of `wait_ms`.
+    /// session `except` are left out, because its kernel has raised them. If there are no events, the node waits for
+    /// half of `wait_ms`.
     AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
     /// Get the newest format of the state that the node can read.
     GetFormat {} -> Format(u32);
@@ -209,8 +210,8 @@ requests! {
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
     /// From a mount: its open files, for a running `ListOpenFiles`.
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
-    /// From an idle mount: ask whether its session [holds nothing](fs::State::may_rest), and so may be renewed seldom. A
-    /// node whose state is older than `heard` says no.
+    /// From an idle mount: ask whether its session [holds nothing](fs::State::may_rest), and so may be renewed seldom.
+    /// A node whose state is older than `heard` says no.
     MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
     /// Get the [waiting lock requests](fs::State::lock_waits) of a session and their hash, as soon as the hash differs
     /// from `seen`, or the time is up.
@@ -235,7 +236,8 @@ impl Request {
         decode("request", message, KIND_REQUEST)
     }
 
-    /// Unwrap a [`TimelySubmit`] or a [`TimelyPropose`] into the inner request and the time. Other requests have no time.
+    /// Unwrap a [`TimelySubmit`] or a [`TimelyPropose`] into the inner request and the time. Other requests have no
+    /// time.
     pub fn without_time(self) -> (Request, Option<ClusterTime>) {
         match self {
             Request::TimelySubmit(TimelySubmit { submit, heard }) => (submit.into(), Some(heard)),
@@ -244,8 +246,8 @@ impl Request {
         }
     }
 
-    /// Wrap a query or a read in a [`HolderRead`]. Other requests stay as they are, and so do all requests if `holder` is
-    /// 0.
+    /// Wrap a query or a read in a [`HolderRead`]. Other requests stay as they are, and so do all requests if `holder`
+    /// is 0.
     pub fn with_holder(self, holder: SessionId) -> Request {
         if holder == SessionId(0) {
             return self;
@@ -315,8 +317,8 @@ impl Request {
     /// Check that a node may answer this request with this body. `Err` has the reason for refusing the request.
     pub fn check(&self, body: &Bytes) -> Result<(), &'static str> {
         match self {
-            // The answer to `Query::Content` has one piece for each extent, so its size has no bound. Only nodes run that
-            // query, for the range of one read.
+            // The answer to `Query::Content` has one piece for each extent, so its size has no bound. Only nodes run
+            // that query, for the range of one read.
             Request::RunQuery(RunQuery { query: Query::Content { .. }, .. })
             | Request::LeasedQuery(LeasedQuery { query: Query::Content { .. }, .. })
             | Request::QueryView(QueryView { query: Query::Content { .. }, .. }) => {

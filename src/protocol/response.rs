@@ -83,8 +83,8 @@ pub enum Submitted {
 impl Response {
     /// Encode this response, in its compatible form if it has one.
     ///
-    /// A response that cannot be encoded becomes a refused message with the reason. A response that is too large becomes
-    /// a failure that clients do not retry, because it would be too large at every node.
+    /// A response that cannot be encoded becomes a refused message with the reason. A response that is too large
+    /// becomes a failure that clients do not retry, because it would be too large at every node.
     pub fn message(&self, body: Bytes) -> Message {
         match self.compatible_form() {
             Some((older, body)) => older.encode(body),

@@ -9,17 +9,17 @@ use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 
 /// The leader's refusal of a command whose body is missing.
 ///
-/// After a command was refused as late, its client sends it again without the body, which the leader should have kept. If
-/// the leader no longer has the body, all releases respond with this refusal. No program sees the refusal, because the
-/// client then sends the body again.
+/// After a command was refused as late, its client sends it again without the body, which the leader should have kept.
+/// If the leader no longer has the body, all releases respond with this refusal. No program sees the refusal, because
+/// the client then sends the body again.
 pub const BODY_DROPPED: Refusal = Refusal::Invalid;
 
 /// The result of a submitted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executed {
     pub outcome: Outcome,
-    /// An earlier try of the same command may have been executed. If this try was refused before it reached the log, the
-    /// refusal therefore does not prove that nothing was changed.
+    /// An earlier try of the same command may have been executed. If this try was refused before it reached the log,
+    /// the refusal therefore does not prove that nothing was changed.
     pub uncertain: bool,
 }
 
@@ -95,7 +95,8 @@ impl Call for (Submit, Option<ClusterTime>) {
     }
 }
 
-/// Refuse a body that is too large, or whose length is not that of the command. The state machine checks everything else.
+/// Refuse a body that is too large, or whose length is not that of the command. The state machine checks everything
+/// else.
 pub fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
     match body.len() {
         bytes if bytes > BODY_BYTES_MAX => Err(Refusal::FileTooLarge),

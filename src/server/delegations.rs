@@ -1,7 +1,7 @@
 //! A node's part in write-behind.
 //!
-//! A mount with write-behind holds a *delegation* of some inodes: it changes them in memory, and queues the commands. The
-//! node has two tasks:
+//! A mount with write-behind holds a *delegation* of some inodes: it changes them in memory, and queues the commands.
+//! The node has two tasks:
 //!
 //! * It passes the holder's queued entries on to the leader ([`Delegations::flush`]).
 //! * It waits for the holder on behalf of all other clients, which therefore need to know nothing of delegations.
@@ -66,8 +66,8 @@ impl Delegations {
 
         if *last_recalled != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
             self.propose_recall(blocked, deadline).await?;
-            // If the number is that of a session, the request waits for the courtesy of a silent mount. Such a recall is
-            // not remembered, because the same session needs another recall in its next outage.
+            // If the number is that of a session, the request waits for the courtesy of a silent mount. Such a recall
+            // is not remembered, because the same session needs another recall in its next outage.
             let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
             if !is_courtesy {
                 *last_recalled = blocked.delegation;
@@ -95,7 +95,8 @@ impl Delegations {
         let mut applied = self.replica.applied();
         loop {
             let state = self.replica.state();
-            // A delegation has the index of its first grant. An older state lacks the delegation, although it has not ended.
+            // A delegation has the index of its first grant. An older state lacks the delegation, although it has not
+            // ended.
             if state.applied() >= delegation && state.is_recalled(delegation).is_none() {
                 return Ok(());
             }
@@ -108,8 +109,8 @@ impl Delegations {
         }
     }
 
-    /// Before this node stops: recall all delegations, and wait until their holders have sent their queues. A queue needs
-    /// a majority, and the other nodes may be about to stop too.
+    /// Before this node stops: recall all delegations, and wait until their holders have sent their queues. A queue
+    /// needs a majority, and the other nodes may be about to stop too.
     pub async fn drain(&self, deadline: Instant) {
         self.is_stopping.store(true, Relaxed);
         let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
@@ -148,8 +149,8 @@ impl Delegations {
         if self.is_stopping.load(Relaxed) {
             for entry in &mut flush.entries {
                 if let QueuedStep::Grant(grant) = &mut entry.step {
-                    // A grant with a lifetime of 0 begins no delegation. Its inodes stay: the grant may be a repetition,
-                    // whose response must describe them.
+                    // A grant with a lifetime of 0 begins no delegation. Its inodes stay: the grant may be a
+                    // repetition, whose response must describe them.
                     grant.lifetime_ns = 0;
                 }
             }
@@ -184,8 +185,8 @@ impl Delegations {
             requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
         }
 
-        // A lack of space ends the delegation. The response says so, but a client with a scoped certificate could ignore
-        // the response. So the recall is an entry too.
+        // A lack of space ends the delegation. The response says so, but a client with a scoped certificate could
+        // ignore the response. So the recall is an entry too.
         if !has_space && let Some(delegation) = self.replica.state().receipt(session, &[]).delegation {
             let recall = Command::Recall(Blocked { delegation, cause: Cause::Space });
             requests.push((Request::sessionless(recall), Bytes::new()));

@@ -1,5 +1,5 @@
-//! Passes each message that arrives at a node to its handler. Raft and clients share one port, and the kind of a message
-//! tells them apart.
+//! Passes each message that arrives at a node to its handler. Raft and clients share one port, and the kind of a
+//! message tells them apart.
 
 use super::requests::Server;
 use super::scoped::ScopedServer;

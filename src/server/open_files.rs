@@ -1,8 +1,8 @@
 //! The poll of open files: a node finds out which files are open on the mounts that use it.
 //!
 //! A node cannot call its mounts. But each mount asks its node for orphans once a second. During a poll, the response
-//! also asks the mount to send `ReportOpenFiles`. The result is only a hint for users: it lacks the mounts that are slow,
-//! cut off, or of an earlier release.
+//! also asks the mount to send `ReportOpenFiles`. The result is only a hint for users: it lacks the mounts that are
+//! slow, cut off, or of an earlier release.
 
 use keelfs_fs::{Ino, SessionId};
 use keelfs_protocol::REPORTING_MOUNTS_MAX;

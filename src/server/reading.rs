@@ -5,9 +5,9 @@
 //! these requests), and waits until it has applied that index. If a mount holds a delegation of what the query needs,
 //! the node recalls the delegation, and then runs the query again.
 //!
-//! A read of a file has two steps. For example, the state says that the range consists of 8 KiB of the body of entry 41,
-//! and a hole. Then the node reads these *pieces* from its log. If its disk has lost a piece, it fetches the piece from
-//! another node.
+//! A read of a file has two steps. For example, the state says that the range consists of 8 KiB of the body of entry
+//! 41, and a hole. Then the node reads these *pieces* from its log. If its disk has lost a piece, it fetches the piece
+//! from another node.
 //!
 //! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. It lacks most
 //! bodies, and with a lease it would make every change wait for the slowest machine.
@@ -73,8 +73,8 @@ impl Reader {
 
     /// An index at or above everything that completed before this call.
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
-        // Without leases, a majority confirms every read index anyway, and a leader of an earlier release would not know
-        // `ConfirmIndex`.
+        // Without leases, a majority confirms every read index anyway, and a leader of an earlier release would not
+        // know `ConfirmIndex`.
         let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
         if confirmed || self.leader.is_leader() {
             // openraft combines the requests itself. Another queue in front of it would only add waiting.
@@ -100,8 +100,8 @@ impl Reader {
     /// Compute a value from a state that is as fresh as requested.
     ///
     /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
-    /// stale value is enough. `evaluate` returns the value, and the objects on which the value depends (`None`: unknown).
-    /// The result has these dependencies only if a client may cache the value.
+    /// stale value is enough. `evaluate` returns the value, and the objects on which the value depends (`None`:
+    /// unknown). The result has these dependencies only if a client may cache the value.
     pub(crate) async fn with_state<T>(
         &self,
         ReadOptions { freshness, deadline, .. }: ReadOptions,
@@ -315,8 +315,8 @@ impl Reader {
         if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
 
-    /// Fetch a part that this disk has lost from the first node that has it, and start the repair of the body. `damage` is
-    /// the error of the local read.
+    /// Fetch a part that this disk has lost from the first node that has it, and start the repair of the body. `damage`
+    /// is the error of the local read.
     async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
         let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
         for (node, address) in others {

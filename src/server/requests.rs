@@ -1,11 +1,12 @@
 //! The response to each request.
 //!
-//! [`Server::handle`] decodes a message, and the `match` in `Server::execute` calls the handler for its type of request.
-//! For example, `Submit` with a write goes to [`Server::submit`], which checks the command, and has the leader propose
-//! it. `RunQuery` goes to the [`Reader`]. The two examples wait for the leader only while this node hears of one, so that
-//! the client of a node that is cut off soon tries another node.
+//! [`Server::handle`] decodes a message, and the `match` in `Server::execute` calls the handler for its type of
+//! request. For example, `Submit` with a write goes to [`Server::submit`], which checks the command, and has the leader
+//! propose it. `RunQuery` goes to the [`Reader`]. A request waits for the leader only while this node hears of one, so
+//! that the client of a node that is cut off soon tries another node.
 //!
-//! The order in this file: decoding and the `match`; the handlers; what the handlers share; the checks of commands.
+//! The order in this file: decoding and the `match`; the simple handlers; those that wait for the leader, with their
+//! helpers; the checks of commands.
 
 use super::leader::LeaderClient;
 use super::open_files::OpenFilesPoll;
@@ -33,8 +34,8 @@ const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
-/// How long a witness delays its response to `GetRoster`. A client whose node falls silent moves to the node that answers
-/// that request first. That must not be a witness, which might send the client back to the silent node.
+/// How long a witness delays its response to `GetRoster`. A client whose node falls silent moves to the node that
+/// answers that request first. That must not be a witness, which might send the client back to the silent node.
 const WITNESS_ROSTER_DELAY: Duration = Duration::from_millis(100);
 /// The most orphans in one response.
 const ORPHANS_MAX: usize = 4096;
@@ -59,8 +60,8 @@ pub(crate) struct ServerParts {
     traffic: Arc<Traffic>,
     /// Returns the response to `GetMetrics`.
     metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
-    /// Locked during a `CheckState`, so that only one check runs at a time. A check cannot be stopped, and occupies one of
-    /// the threads that read the log.
+    /// Locked during a `CheckState`, so that only one check runs at a time. A check cannot be stopped, and occupies one
+    /// of the threads that read the log.
     checking: Arc<tokio::sync::Mutex<()>>,
     open_files_poll: OpenFilesPoll,
 }
@@ -405,7 +406,7 @@ impl Server {
         respond::<ChangeMembers>(within(deadline(wait_ms), changed).await)
     }
 
-    // --- what the handlers share
+    // --- requests that wait for the leader, and their helpers
 
     /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
     /// leader (see [`Response::time`]). The body is empty until the cluster's format has barriers.
@@ -438,7 +439,8 @@ impl Server {
         respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
     }
 
-    /// Compute a value from this node's state, as fresh as requested. [`Reader::with_state`] explains the two functions.
+    /// Compute a value from this node's state, as fresh as requested. [`Reader::with_state`] explains the two
+    /// functions.
     pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
@@ -456,8 +458,8 @@ impl Server {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
 
-        // Each request begins with a linearizable read of the applied index. So a watcher leaves a node that is cut off,
-        // and the node keeps its lease, with which it learns of commits at once.
+        // Each request begins with a linearizable read of the applied index. So a watcher leaves a node that is cut
+        // off, and the node keeps its lease, with which it learns of commits at once.
         let applied_index = |state: &Arc<State>| {
             // Any state that has reached `after` is new enough. With an empty list of dependencies, a node with a lease
             // does not wait for the further entries that it has heard of.
@@ -474,8 +476,8 @@ impl Server {
         })
     }
 
-    /// The deadline for an answer from this node's state. It is near while the node lags behind, so that the client soon
-    /// asks another node.
+    /// The deadline for an answer from this node's state. It is near while the node lags behind, so that the client
+    /// soon asks another node.
     fn shorten_if_lagging(&self, deadline: Instant) -> Instant {
         if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
@@ -506,7 +508,8 @@ impl Server {
         }
     }
 
-    /// Check a client's command, and have the leader propose it. `heard` is the newest cluster time that the client knows.
+    /// Check a client's command, and have the leader propose it. `heard` is the newest cluster time that the client
+    /// knows.
     pub(crate) async fn submit(
         &self,
         request: fs::Request,
@@ -535,9 +538,9 @@ impl Server {
             return Ok(Err(Refusal::Unsupported));
         }
 
-        // A command that needs a delegated inode is refused, which recalls the delegation. The node then waits for the end
-        // of the delegation, and leaves the next try to the client. Only a snapshot is proposed again here: it needs all
-        // delegations to have ended at once, and their holders would borrow again during the client's pause.
+        // A command that needs a delegated inode is refused, which recalls the delegation. The node then waits for the
+        // end of the delegation, and leaves the next try to the client. Only a snapshot is proposed again here: it
+        // needs all delegations to have ended at once, and their holders would borrow again during the client's pause.
         let snapshot = if matches!(request.command, Command::Snapshot(_)) { Some(request.clone()) } else { None };
         let mut next = Some(request);
         while let Some(request) = next {

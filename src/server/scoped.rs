@@ -1,9 +1,9 @@
 //! Answers for clients with a scoped certificate, which restricts them to a directory, to reading, or both.
 //!
 //! [`Subtree`](keelfs_fs::Subtree) shows such a client its directory as the whole tree. For example, the certificate is
-//! scoped to `/app`, and the client looks up `config` in its root: it gets `/app/config`. A command is first *admitted*,
-//! which checks that it stays within `/app`, and then goes to the ordinary [`Server`]. This file also decides about all
-//! other requests: its `match` is exhaustive, and refuses what is not clearly harmless.
+//! scoped to `/app`, and the client looks up `config` in its root: it gets `/app/config`. A command is first
+//! *admitted*, which checks that it stays within `/app`, and then goes to the ordinary [`Server`]. This file also
+//! decides about all other requests: its `match` is exhaustive, and refuses what is not clearly harmless.
 //!
 //! Decisions:
 //!
@@ -11,13 +11,13 @@
 //!   directory in between may still be changed.
 //! * Scoped clients get no leases. A client with a lease hears of every change in the whole tree, and each change waits
 //!   for that client. Cost: a mount with a scoped certificate asks a node for each read.
-//! * Each check follows the names of a file up to the directory, however many and however deep they are. So a check runs
-//!   as a long computation ([`compute`]).
+//! * Each check follows the names of a file up to the directory, however many and however deep they are. So a check
+//!   runs as a long computation ([`compute`]).
 //! * A session belongs to the certificate that has opened it. The session's label ends with the id of that certificate,
 //!   so all nodes know the owner.
 //! * A deleted file that is still open has no path, so no check can tell whether it lies within the directory. Instead,
-//!   the node remembers which files a certificate has used, and in which version. Cost: the mount loses such a file when
-//!   it moves to another node.
+//!   the node remembers which files a certificate has used, and in which version. Cost: the mount loses such a file
+//!   when it moves to another node.
 //! * A certificate can read and end only the views that it has kept. All scoped certificates together get half of the
 //!   views, so that they cannot prevent the backup of the whole tree.
 
@@ -44,8 +44,8 @@ const USED_MAX: usize = 65_536;
 /// The number that identifies a certificate.
 type CertificateId = u64;
 
-/// Checks the requests of clients with scoped certificates, and passes those that are allowed to the [`Server`]. Cloning
-/// is cheap.
+/// Checks the requests of clients with scoped certificates, and passes those that are allowed to the [`Server`].
+/// Cloning is cheap.
 #[derive(Clone)]
 pub struct ScopedServer {
     server: Server,
@@ -60,8 +60,8 @@ impl ScopedServer {
         ScopedServer { server, used: Arc::new(Cache::new(USED_MAX)), views: Arc::default() }
     }
 
-    /// Answer one message, within the time that it allows. `key` identifies the client's certificate, and `limit` is the
-    /// scope of that certificate.
+    /// Answer one message, within the time that it allows. `key` identifies the client's certificate, and `limit` is
+    /// the scope of that certificate.
     #[inline(never)]
     pub fn handle(&self, key: u64, limit: Arc<Limit>, message: Message) -> BoxFuture<'static, Message> {
         let scoped = self.clone();
@@ -219,15 +219,16 @@ impl ScopedClient<'_> {
 
     // --- files that were deleted
 
-    /// Whether this certificate has seen this version of the file, or a later one. Then it may use the file as an orphan.
+    /// Whether this certificate has seen this version of the file, or a later one. Then it may use the file as an
+    /// orphan.
     fn has_used(&self, ino: Ino, version: LogIndex) -> bool {
         self.scoped.used.get(&(self.certificate, ino)).is_some_and(|seen| seen >= version)
     }
 
     /// Remember that the client has seen or written this version of a file.
     fn remember(&self, Attributes { ino, nlink, version, .. }: &Attributes) {
-        // A client that has seen a file as deleted may also see all later versions, because only those who have the file
-        // open can still change it.
+        // A client that has seen a file as deleted may also see all later versions, because only those who have the
+        // file open can still change it.
         const DELETED: LogIndex = LogIndex(u64::MAX);
         let key = (self.certificate, *ino);
         let seen = if *nlink == 0 { DELETED } else { *version };
@@ -268,13 +269,14 @@ impl ScopedClient<'_> {
         Ok(answer)
     }
 
-    /// The delegations to recall if the client's directory does not exist. Its creation may still be in a holder's queue.
+    /// The delegations to recall if the client's directory does not exist. Its creation may still be in a holder's
+    /// queue.
     fn blockers_of_root(&self, state: &State) -> Vec<fs::Blocked> {
         state.blockers(&Query::Resolve { path: self.scope.path.clone().into() }, self.holder)
     }
 
-    /// Read from a file. The file must lie within the directory before and after the read: somebody may move it out, and
-    /// write secrets to it meanwhile.
+    /// Read from a file. The file must lie within the directory before and after the read: somebody may move it out,
+    /// and write secrets to it meanwhile.
     async fn read(&self, read: ReadFile) -> (Response, Bytes) {
         let refused = |result| (respond::<ReadFile>(result), Bytes::new());
         // This query succeeds only for a file within the directory.
@@ -381,8 +383,8 @@ impl ScopedClient<'_> {
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => grant.within = Some(self.root_inode(until).await?),
-                // The client may delete a file that it has created, before any query has shown the file to this node. So
-                // the file is remembered now, with the version 0, which counts only within the client's directory.
+                // The client may delete a file that it has created, before any query has shown the file to this node.
+                // So the file is remembered now, with the version 0, which counts only within the client's directory.
                 QueuedStep::Changes(changes) => {
                     for ino in changes.iter().filter_map(|change| change.made) {
                         self.scoped.used.insert((self.certificate, ino), LogIndex(0));

@@ -4,9 +4,9 @@
 //! try. Only clients repeat requests.
 //!
 //! Decision: a try ends as soon as another leader is known, not only when its time is up. For example, this node has
-//! forwarded a write to node 1, whose process is then paused with its connections open. Node 2 is elected. The try fails
-//! at once with [`TryError::Unknown`], and the client's next try reaches node 2. Cost: the log may contain the command
-//! twice, if the old leader's entry survives too. The session's sequence number prevents a second execution.
+//! forwarded a write to node 1, whose process is then paused with its connections open. Node 2 is elected. The try
+//! fails at once with [`TryError::Unknown`], and the client's next try reaches node 2. Cost: the log may contain the
+//! command twice, if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -161,8 +161,8 @@ impl<P: Proposer> LeaderClient<P> {
         self.delay_if_unreachable(leader, deadline, receipt).await
     }
 
-    /// A log index at or above that of every change that completed before this call. `confirmed`: a majority must confirm
-    /// that the leader still leads. After [`TryError::Unknown`], another try may succeed.
+    /// A log index at or above that of every change that completed before this call. `confirmed`: a majority must
+    /// confirm that the leader still leads. After [`TryError::Unknown`], another try may succeed.
     pub(crate) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
         let leader = self.wait_for_leader(deadline).await?;
         let requested = match self.remote_address(leader)? {
@@ -232,8 +232,8 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// Return `result`. But if it says that the leader was unreachable, first wait for another leader. The client's next
-    /// try then comes right after the election, instead of after one of the client's growing pauses.
+    /// Return `result`. But if it says that the leader was unreachable, first wait for another leader. The client's
+    /// next try then comes right after the election, instead of after one of the client's growing pauses.
     async fn delay_if_unreachable<T>(
         &self,
         leader: NodeId,
