@@ -1,7 +1,9 @@
 //! Queries and commands with typed results.
 //!
-//! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Each function here builds a query, and
-//! names the type of its answer. [`typed`] is the only place that handles a result of another kind.
+//! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Both are enums, but a caller knows which
+//! variant it will get. So each function here builds a query, and names the type of its answer. For example,
+//! [`attributes`] returns an `Ask<Attributes>`, and [`typed`] takes the [`Attributes`] out of the answer. That is the
+//! only place that handles a result of another variant. [`Query`] documents the arguments.
 
 use bytes::Bytes;
 use keelfs_fs::*;
@@ -18,19 +20,20 @@ pub struct Ask<T> {
     answer: PhantomData<fn() -> T>,
 }
 
-/// A type that one kind of `R`, an [`Answer`] or a [`Reply`], contains.
+/// A type that one variant of `R` contains, where `R` is [`Answer`] or [`Reply`].
 pub trait Within<R>: Sized {
+    /// `None`: the result is another variant.
     fn take(result: R) -> Option<Self>;
 }
 
-/// Some entries of a directory.
+/// One page of the listing of a directory.
 pub struct Page {
     pub entries: Vec<DirectoryEntry>,
     /// All current entries of the directory have cookies below this one.
     pub end: u64,
 }
 
-/// Some files with locks.
+/// One page of the list of files with locks.
 pub struct LockedFiles {
     pub files: Vec<LockedFile>,
     /// The list may continue after this inode. `None`: it is complete.
@@ -40,7 +43,7 @@ pub struct LockedFiles {
 /// The number of bytes that [`Command::CopyRange`] has copied.
 pub struct Copied(pub u64);
 
-/// What a result contains. Fails only because of a defect of keelfs.
+/// Take the value out of an answer or a reply. Fails only because of a defect of keelfs.
 pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Failure> {
     T::take(result).ok_or_else(|| unexpected(std::any::type_name::<T>()))
 }
@@ -51,6 +54,8 @@ fn unexpected(wanted: &str) -> Failure {
     Failure::Stopped(why)
 }
 
+/// Implements [`Within`]. Each line has the pattern of a variant, the value to take from it, and the type of that
+/// value.
 macro_rules! within {
     ($result:ty: $($kind:pat => $value:expr, $contained:ty;)*) => {$(
         impl Within<$result> for $contained {

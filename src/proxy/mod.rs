@@ -1,6 +1,12 @@
 //! The interface of the cluster for all front ends: submit a command, run a query, read bytes.
 //!
-//! A [`Proxy`] stands for the replicated file system in the process of a client, and has a session. It promises:
+//! A *front end* is a mount, the library, or the gateway. Its [`Proxy`] stands for the replicated file system in the
+//! client's process, and has a session. For example, a mount calls [`Proxy::submit`] for a `write(2)`. With
+//! write-behind, `behind` may queue the command, and reply at once. Otherwise `session` gives the command a sequence
+//! number, and `client` sends it until a node replies. [`Proxy::query`] and [`Proxy::read`] try the cache before they
+//! ask a node.
+//!
+//! A proxy promises:
 //!
 //! * A command is executed once, however often it had to be sent, and its caller gets the reply of that execution.
 //! * A query and a read reflect every command that completed before they began.
@@ -27,7 +33,7 @@ mod session;
 mod transaction;
 
 pub use behind::{Programs, WriteBehind, WriteBehindStatus};
-pub use client::cache::{Delay, CacheGuard, OnDrop, Validity};
+pub use client::cache::{CacheGuard, Delay, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
 pub use client::{Client, NoAddress};
@@ -35,7 +41,7 @@ pub use keelfs_base::uptime::since_boot;
 pub use keelfs_protocol::{Capacity, Events, Failure, Freshness, Gap, Head, NodeStatus};
 pub use transaction::{InUse, Sender};
 
-use behind::WriteBehindClient;
+use behind::{CommandCall, WriteBehindClient};
 use bytes::{Bytes, BytesMut};
 use client::Answered;
 use client::cache::Cache;
@@ -61,17 +67,18 @@ const CLOSE_TIME: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Proxy {
     shared: Arc<ProxyParts>,
+    /// Set by [`Proxy::write_behind`].
     behind: Arc<OnceLock<Arc<WriteBehindClient>>>,
     lock_waits: LockWaits,
 }
 
-/// [`Request::sessionless`], for programs that know it by this path.
+/// [`Request::sessionless`], for programs that use this path of an earlier release.
 pub fn sessionless(command: Command) -> Request {
     Request::sessionless(command)
 }
 
 impl Client {
-    /// The tree, with a session of its own. `label` describes the session to people. Must be called within a tokio
+    /// A proxy with a session of its own. `label` describes the session to people. Must be called within a tokio
     /// runtime.
     pub fn proxy(&self, label: &str) -> Proxy {
         self.follow_members();
@@ -92,6 +99,8 @@ impl Proxy {
         Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
     }
 
+    // --- commands
+
     /// Execute a command once. If the future is dropped, the command may or may not be executed.
     pub async fn submit(
         &self,
@@ -103,8 +112,8 @@ impl Proxy {
         self.execute(None, credentials, command, body, deadline).await
     }
 
-    /// The same, but only in this session: after its end, the command is refused as `SessionEnded`. For commands that
-    /// must not be executed once the session's locks are lost.
+    /// As [`Proxy::submit`], but only in this session: after its end, the command is refused as `SessionEnded`. Use
+    /// this for commands that must not be executed once the session's locks are lost.
     pub async fn submit_within(
         &self,
         session: SessionId,
@@ -116,6 +125,8 @@ impl Proxy {
         self.execute(Some(session), credentials, command, body, deadline).await
     }
 
+    /// Queue a command if write-behind allows that, and otherwise send it. `within`: the only session that may execute
+    /// it.
     #[inline(never)]
     fn execute(
         &self,
@@ -131,10 +142,14 @@ impl Proxy {
         Box::pin(async move {
             let look_up = |query| self.query(query, deadline);
             let prefetch = |query| self.prefetch(query, deadline);
-            let queued = behind.queue(within, credentials, (&command, &body), look_up, prefetch, deadline).await?;
+            let call = CommandCall { within, credentials, command: &command, body: &body };
+            let queued = behind.queue(call, look_up, prefetch, deadline).await?;
             if let Some(reply) = queued {
                 return Ok(reply);
             }
+
+            // The command is synchronous. Write-behind must learn how long it took, and which times the program has
+            // seen.
             let sent = Instant::now();
             let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
             behind.note_waited(sent);
@@ -145,14 +160,14 @@ impl Proxy {
         })
     }
 
-    /// Fails unless this session was alive a moment ago. That takes an entry if no other one has shown it.
+    /// Fail unless this session was alive a moment ago. If no recent command has shown that, this takes a log entry.
     pub async fn confirm_session(&self, session: SessionId, deadline: Instant) -> Result<(), Failure> {
         let live = self.shared.current.session(deadline).await?;
         if live.id == session && since_boot() < *live.confirmed.lock() + SESSION_CONFIRMED_TIME {
             return Ok(());
         }
-        let sign = Command::KeepAlive { closed: Vec::new() };
-        self.shared.submit(Some(session), Credentials::default(), sign, Bytes::new(), deadline).await.map(drop)
+        let keep_alive = Command::KeepAlive { closed: Vec::new() };
+        self.shared.submit(Some(session), Credentials::default(), keep_alive, Bytes::new(), deadline).await.map(drop)
     }
 
     /// Tell the cluster that this proxy is a mount. Its sessions then outlast a silence of up to ten minutes, unless
@@ -161,15 +176,17 @@ impl Proxy {
         self.shared.current.mount.get_or_init(|| profile);
     }
 
+    // --- write-behind
+
     /// From now on, a command may complete before it is durable. Its reply then has a lower version, change index or
-    /// fencing token than the real one, and so may attributes. Those in listings may lack such commands. Must be called
-    /// within a tokio runtime.
+    /// fencing token than the cluster will assign, and so may the attributes that queries return. The attributes in a
+    /// listing may not reflect such commands at all. Must be called within a tokio runtime.
     pub fn write_behind(&self, options: WriteBehind) {
         self.behind.get_or_init(|| behind::start(self.shared.clone(), options));
     }
 
-    /// After a loss of queued changes, refuse only the programs that it concerns, instead of all changes and syncs. Call
-    /// this right after [`Proxy::write_behind`].
+    /// After a loss of queued changes, refuse only the changes and syncs of the affected programs, instead of those of
+    /// all programs. Call this right after [`Proxy::write_behind`].
     pub fn tell_programs_apart(&self, programs: Arc<dyn Programs>) {
         if let Some(behind) = self.behind.get() {
             behind.programs.get_or_init(|| programs);
@@ -185,21 +202,27 @@ impl Proxy {
         if let Some(behind) = self.behind.get() { behind.sync(deadline).await } else { Ok(()) }
     }
 
-    /// Report the close of a changed file together with its changes. `false`: that takes a command of its own.
+    /// Queue the report that a changed file was closed, behind the file's changes. `false`: nothing was queued, and the
+    /// caller must submit [`Command::Closed`].
     pub fn queue_close(&self, ino: Ino) -> bool {
         self.behind.get().is_some_and(|behind| behind.queue_close(ino))
     }
 
-    /// A program has listed these entries, and may change all of them.
+    /// Tell write-behind that a program has listed these entries, and so may change all of them next.
     pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
         if let Some(behind) = self.behind.get() {
             behind.note_listed(directory, entries);
         }
     }
 
-    /// Keep answers in memory, at most about so many bytes, and give them again without asking a node, as long as
-    /// nobody has changed anything in them. `on_drop` is called with what was changed, before the change completes:
-    /// whoever has got answers from here must not use them any more when it returns.
+    // --- the cache
+
+    /// Cache up to about `bytes_max` bytes of answers, and repeat them without asking a node until a change touches
+    /// them.
+    ///
+    /// `on_drop` is called with the objects that a change touches, before that change completes. When `on_drop`
+    /// returns, the front end must no longer use earlier answers about these objects, for example in the kernel's
+    /// caches.
     pub fn enable_cache(&self, bytes_max: u64, on_drop: OnDrop) {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
@@ -214,22 +237,24 @@ impl Proxy {
         }
     }
 
-    /// Call this after `on_drop` if the change may be one of another client. Set it right after [`Proxy::enable_cache`].
+    /// Have `report` called after `on_drop` whenever the change may be that of another client. Call this right after
+    /// [`Proxy::enable_cache`].
     pub fn report_changes_of_others(&self, report: OnDrop) {
         if let Some(cache) = self.shared.cache.get() {
             cache.on_change_by_other.get_or_init(|| report);
         }
     }
 
-    /// Let the changes of other clients wait for this too, after `on_drop`. It must take much less time than a lease. Call
-    /// this right after [`Proxy::enable_cache`].
+    /// Make the changes of other clients also wait for `delay`, after `on_drop`. The delay must be much shorter than a
+    /// lease. Call this right after [`Proxy::enable_cache`].
     pub fn delay_changes(&self, delay: Delay) {
         if let Some(cache) = self.shared.cache.get() {
             cache.delay.get_or_init(|| delay);
         }
     }
 
-    /// Whether `on_drop` of [`Proxy::enable_cache`] has been called for all changes that are visible now.
+    /// Whether the proxy has a valid lease. Then `on_drop` of [`Proxy::enable_cache`] has been called for all changes
+    /// that are visible now.
     pub fn has_lease(&self) -> bool {
         self.shared.cache.get().is_some_and(|cache| cache.has_lease())
     }
@@ -244,10 +269,15 @@ impl Proxy {
         self.shared.peeks_own_changes.store(true, Relaxed);
     }
 
+    // --- queries
+
     /// The answer of [`Proxy::query`], if it is in memory.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
-        let kept = || self.shared.cache.get()?.answer(query);
-        self.behind.get().map_or_else(kept, |behind| behind.known(query, kept))
+        let from_cache = || self.shared.cache.get()?.answer(query);
+        match self.behind.get() {
+            Some(behind) => behind.answer_from_memory(query, from_cache),
+            None => from_cache(),
+        }
     }
 
     /// Run a linearizable query: the answer reflects every command that completed before this call began.
@@ -259,6 +289,7 @@ impl Proxy {
         }
     }
 
+    /// The cluster's answer, which may lack queued changes: under the lease if possible, and otherwise from any node.
     fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             match self.leased_query(&query, u32::MAX, deadline).await {
@@ -268,6 +299,7 @@ impl Proxy {
         })
     }
 
+    /// Answer from the cache, or else ask the node of the lease and cache its answer. The node may take `wait_ms_max`.
     /// `None`: there is no lease, or its node has not answered.
     async fn leased_query(
         &self,
@@ -279,27 +311,30 @@ impl Proxy {
         if let Some(answer) = cache.answer(query) {
             return Some(answer);
         }
-        let (fill, ask) =
-            (cache.begin_fill()?, |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) });
-        let (leased, _) = self.shared.client.ask_at(fill.node, ask, deadline).await?;
+
+        let fill = cache.begin_fill()?;
+        let request = |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) };
+        let (leased, _) = self.shared.client.ask_at(fill.node, request, deadline).await?;
         cache.keep(fill, query, &leased);
         Some(leased.answer)
     }
 
-    /// Get an answer into memory, unless that would recall a delegation. The result may lack queued changes.
+    /// Get an answer into the cache, unless that would recall a delegation. The result may lack queued changes.
     #[inline(never)]
     pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
+        // A node recalls nothing for a request with less than `RECALL_TIME_MIN`.
         let wait_ms = RECALL_TIME_MIN.as_millis() as u32 - 1;
         Box::pin(async move { self.leased_query(&query, wait_ms, deadline).await?.ok() })
     }
 
-    /// The same, after a majority has confirmed that the answer is the newest one.
+    /// As [`Proxy::query`], but always from the cluster, after a majority has confirmed that the answer is the newest
+    /// one. The answer may lack queued changes.
     pub async fn confirmed_query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
 
-    /// Hold off `on_drop` of [`Proxy::enable_cache`], to pass on answers that it will take back. `None`: no answers
-    /// are kept.
+    /// Block invalidations until the guard is dropped. Meanwhile a front end can pass an answer on to the kernel, and
+    /// be sure that `on_drop` of [`Proxy::enable_cache`] takes it back only afterwards. `None`: the proxy has no cache.
     pub fn hold_cache(&self) -> Option<CacheGuard<'_>> {
         Some(self.shared.cache.get()?.hold())
     }
@@ -321,26 +356,30 @@ impl Proxy {
         self.shared.client.query(&query, Freshness::Nearest, deadline).await
     }
 
+    // --- reads
+
     /// Up to `length` bytes of a file from `offset`, linearizable. Holes are zeros. The result is shorter only at the
     /// end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let range = FileRange { ino, offset, length };
-        let read = || self.read_confirmed(range, Freshness::Linearizable, Needs::Bytes, deadline);
-        let Some(behind) = self.behind.get() else { return Ok(read().await?.1) };
-        if behind.may_pass_queue(range) {
-            let (_, bytes) = read().await?;
-            // Otherwise a queued write may have moved the end of the file.
-            if bytes.len() == length as usize {
-                return Ok(bytes);
+        let read = || self.read_cluster(range, Freshness::Linearizable, Needs::Bytes, deadline);
+        if let Some(behind) = self.behind.get() {
+            if behind.may_pass_queue(range) {
+                let (_, bytes) = read().await?;
+                // A short read has found the end of the file, which a queued write may have moved.
+                if bytes.len() == length as usize {
+                    return Ok(bytes);
+                }
             }
+            behind.before_read(ino, deadline).await?;
         }
-        behind.before_read(ino, deadline).await?;
-        Ok(read().await?.1)
+        let (_, bytes) = read().await?;
+        Ok(bytes)
     }
 
-    /// The same with a choice of freshness. Also returns the version and size of the file. All bytes are of that
-    /// version, even if they came in several responses. If the file changes during each attempt, this is refused as
-    /// `VersionMismatch`.
+    /// As [`Proxy::read`], with a choice of freshness. Also returns the version and size of the file. All bytes are of
+    /// that version, even if they came in several responses. If the file changes during each attempt, this is refused
+    /// as `VersionMismatch`.
     #[inline(never)]
     pub fn read_as(
         &self,
@@ -354,49 +393,36 @@ impl Proxy {
             if let Some(behind) = self.behind.get() {
                 behind.before_read(ino, deadline).await?;
             }
-            self.read_confirmed(FileRange { ino, offset, length }, freshness, Needs::BytesAndHead, deadline).await
+            self.read_cluster(FileRange { ino, offset, length }, freshness, Needs::BytesAndHead, deadline).await
         })
     }
 
-    /// Read what the cluster has, whatever is queued.
+    /// Read what the cluster has, regardless of queued changes: under the lease if possible, and otherwise from any
+    /// node.
     #[inline(never)]
-    fn read_confirmed(
+    fn read_cluster(
         &self,
         range: FileRange,
         freshness: Freshness,
         needs: Needs,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(Head, Bytes), Failure>> {
-        let FileRange { ino, offset, length } = range;
         Box::pin(async move {
             if freshness == Freshness::Linearizable
                 && let Some(cache) = self.shared.cache.get()
-                && let Some(read) = self.shared.client.read_with_lease(cache, range, needs, deadline).await
             {
-                return Ok(read?);
+                let under_lease = self.shared.client.read_with_lease(cache, range, needs, deadline).await;
+                if let Some(read) = under_lease {
+                    return Ok(read?);
+                }
             }
-            let read = |offset, length| self.shared.client.read(FileRange { ino, offset, length }, freshness, deadline);
-            let read_all = || async {
-                let (head, first) = read(offset, length).await?;
-                let wanted = range.bytes_in(head);
-                if first.len() >= wanted {
-                    return Ok((head, first));
-                }
-                let mut bytes = BytesMut::from(&first[..]);
-                while bytes.len() < wanted {
-                    let (newer, more) = read(offset + bytes.len() as u64, length - bytes.len() as u32).await?;
-                    if newer != head || more.is_empty() {
-                        return Err(Refusal::VersionMismatch { current: newer.version }.into());
-                    }
-                    bytes.extend_from_slice(&more);
-                }
-                Ok((head, bytes.freeze()))
-            };
-            // The last attempt needs time to end. Otherwise a busy file would look like a cluster without a majority.
+
+            // Try again while the file changes during the read, but only for half of the time. The last attempt needs
+            // time to end, or a busy file would look like a cluster without a majority.
             let last_attempt = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             loop {
-                // Boxed: a read from memory does not need this large future.
-                match Box::pin(read_all()).await {
+                // The future is boxed because it is large, and a read from memory does not need it.
+                match Box::pin(self.read_one_version(range, freshness, deadline)).await {
                     Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < last_attempt => {}
                     read => return read,
                 }
@@ -404,18 +430,48 @@ impl Proxy {
         })
     }
 
+    /// Read a range with as many requests as it needs. Refused as `VersionMismatch` if the file changes between two of
+    /// them.
+    async fn read_one_version(
+        &self,
+        range: FileRange,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<(Head, Bytes), Failure> {
+        let (head, first) = self.shared.client.read(range, freshness, deadline).await?;
+        let wanted = range.bytes_in(head);
+        if first.len() >= wanted {
+            return Ok((head, first));
+        }
+
+        let mut bytes = BytesMut::from(&first[..]);
+        while bytes.len() < wanted {
+            let offset = range.offset + bytes.len() as u64;
+            let length = range.length - bytes.len() as u32;
+            let rest = FileRange { ino: range.ino, offset, length };
+            let (next_head, more) = self.shared.client.read(rest, freshness, deadline).await?;
+            if next_head != head || more.is_empty() {
+                return Err(Refusal::VersionMismatch { current: next_head.version }.into());
+            }
+            bytes.extend_from_slice(&more);
+        }
+        Ok((head, bytes.freeze()))
+    }
+
     /// How much can be stored, and how much of that is free, for `statfs(2)`.
     pub async fn capacity(&self, deadline: Instant) -> Result<Capacity, Failure> {
         self.shared.client.ask(|wait_ms| GetCapacity { wait_ms }, deadline).await
     }
 
-    /// Keep the current state, linearizable, to read all of it as of one log entry. `None`: the node keeps too many
-    /// states. Refused as `Unsupported` by nodes of earlier releases.
+    /// Have a node keep the current state, linearizable, so that all of it can be read as of one log entry. `None`: the
+    /// node has too many views. Refused as `Unsupported` by nodes of earlier releases.
     pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
         let client = self.shared.client.clone();
         let Answered { response, from: node, .. } = client.ask_tree(|wait_ms| KeepView { wait_ms }, deadline).await?;
         Ok(response.map(|at| View { client, node, at }))
     }
+
+    // --- the session, and the inodes that it uses
 
     /// This proxy's session. It is opened when first needed, and again after it has ended, with another id: the locks
     /// and orphans of the earlier session are lost. Call this before opening files: the cluster asks only live sessions
@@ -437,6 +493,7 @@ impl Proxy {
         Proxy::new(self.nodes(), &self.shared.current.label)
     }
 
+    /// The client through which this proxy reaches the nodes.
     pub fn nodes(&self) -> &Client {
         &self.shared.client
     }
@@ -453,19 +510,19 @@ impl Proxy {
         self.shared.opens.lock().closed(ino);
     }
 
-    /// How to list the files that programs have open, when a node asks. Only the first call counts.
+    /// Set the function that lists the files which programs have open, for a node's poll. Only the first call counts.
     pub fn list_open_files_with(&self, list: Box<dyn Fn() -> Vec<Ino> + Send + Sync>) {
         let _ = self.shared.open_files.set(list);
     }
 
-    /// Wait until the cluster asks about orphans that are in use here. It asks about every second, as long as there are
-    /// some. A front end that does not need one calls [`Proxy::closed`].
+    /// Wait until the cluster asks about orphans that are in use here, and return them. The cluster asks about once a
+    /// second, as long as there are such orphans. A front end that can do without one of them calls [`Proxy::closed`].
     pub async fn nameless(&self) -> Vec<Ino> {
         loop {
-            let asked = self.shared.asked.notified();
-            let nameless = self.shared.opens.lock().asked();
-            if !nameless.is_empty() {
-                return nameless;
+            let asked = self.shared.orphans_asked.notified();
+            let orphans = self.shared.opens.lock().take_used_orphans();
+            if !orphans.is_empty() {
+                return orphans;
             }
             asked.await;
         }
@@ -478,13 +535,13 @@ impl Proxy {
         changed.map_or(seen, |index| index.max(seen))
     }
 
-    /// For a request that the cluster has queued.
+    /// A way to sleep while this lock request waits in the cluster's queue.
     #[doc(hidden)]
     pub fn lock_waiter(&self, session: SessionId, wait: LockWait) -> LockWaiter {
         self.lock_waits.waiter(self.nodes(), session, wait)
     }
 
-    /// Let the session expire. Later commands fail with [`Failure::Stopped`].
+    /// Stop renewing the session, so that it expires. Later commands fail with [`Failure::Stopped`].
     pub fn abandon(&self) {
         self.shared.current.close();
     }
@@ -497,9 +554,10 @@ impl Proxy {
         }
         let Some(session) = self.shared.current.close() else { return };
         let deadline = Instant::now() + CLOSE_TIME;
-        let Some(guard) = session.begin(deadline).await else { return };
-        let request = guard.request(Credentials::default(), Command::CloseSession);
-        if self.shared.client.submit(&request, &Bytes::new(), deadline).await.is_err() {
+        let Some(sequence) = session.begin(deadline).await else { return };
+        let request = sequence.request(Credentials::default(), Command::CloseSession);
+        let closed = self.shared.client.submit(&request, &Bytes::new(), deadline).await;
+        if closed.is_err() {
             tracing::warn!("could not end session {} in time: it expires", session.id.0);
         }
     }

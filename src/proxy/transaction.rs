@@ -1,4 +1,13 @@
-//! The client's side of a transaction: it stages the pieces, and keeps them until the transaction has its reply.
+//! The client's side of a transaction.
+//!
+//! A transaction is one log entry, but the contents that it writes may be much larger than one body. So the client
+//! first *stages* them as *pieces*: files without a name, of one body each. For example, a write of two and a half
+//! bodies becomes three `Stage` commands, and then one `Transaction` command that names the three inodes. The client
+//! keeps the pieces open until the transaction has its reply, because the cluster deletes unused orphans.
+//!
+//! The pieces also supply versions. No two files may have the same version, and only one file can get the index of the
+//! transaction. Each other file gets the version of a piece. If the contents have too few pieces for that, the client
+//! adds empty ones, the *spares*.
 
 use super::Proxy;
 use super::ask::typed;
@@ -10,19 +19,19 @@ use keelfs_fs::{Attributes, Command, Credentials, Ino, Refusal, Reply, SessionId
 use keelfs_protocol::Failure;
 use std::time::{Duration, Instant};
 
-/// Pieces that are sent at the same time.
+/// The most pieces that are sent at the same time.
 const AT_ONCE: usize = 32;
 
-/// Who sends a transaction.
+/// The session and the credentials with which the commands of a transaction are sent.
 #[derive(Clone, Copy)]
 pub struct Sender {
     pub session: SessionId,
     pub credentials: Credentials,
-    /// Of each request.
+    /// The timeout of each single command.
     pub timeout: Duration,
 }
 
-/// Keeps an inode without a name.
+/// A guard that counts as a use of an inode, so that the inode continues to exist without a name.
 pub struct InUse {
     proxy: Proxy,
     ino: Ino,
@@ -41,9 +50,10 @@ impl Drop for InUse {
 }
 
 impl Proxy {
-    /// [`Proxy::opened`], until the result is dropped.
+    /// As [`Proxy::opened`], but the use ends when the result is dropped. `None`: the inode counts as deleted.
     pub fn keep_open(&self, ino: Ino) -> Option<InUse> {
-        self.opened(ino).then(|| InUse { proxy: self.clone(), ino })
+        let is_counted = self.opened(ino);
+        if is_counted { Some(InUse { proxy: self.clone(), ino }) } else { None }
     }
 
     /// Execute a transaction that has no pieces yet. `contents` has one item for each of its writes.
@@ -53,33 +63,42 @@ impl Proxy {
         mut transaction: Transaction,
         contents: Vec<Bytes>,
     ) -> Result<Reply, Failure> {
-        let parts: Vec<Vec<Bytes>> = contents.iter().map(split).collect();
-        // One file gets the index of the transaction as its version, and each other one that of a piece.
-        let versions = transaction.steps.iter().filter_map(Step::target).count().saturating_sub(1);
-        let mut bodies = parts.concat();
-        bodies.resize(bodies.len().max(versions), Bytes::new());
+        let parts_by_write: Vec<Vec<Bytes>> = contents.iter().map(split).collect();
+        // One file gets the index of the transaction as its version, and each other file needs a piece.
+        let versions_needed = transaction.steps.iter().filter_map(Step::target).count().saturating_sub(1);
+        let mut bodies = parts_by_write.concat();
+        bodies.resize(bodies.len().max(versions_needed), Bytes::new());
         let staged = self.stage_all(sender, bodies).await?;
-        let (mut inodes, mut parts) = (staged.iter().map(|piece| piece.ino), parts.iter());
+
+        // Give each write its pieces. The remaining pieces are the spares.
+        let mut inodes = staged.iter().map(InUse::ino);
+        let mut part_counts = parts_by_write.iter().map(Vec::len);
         for step in &mut transaction.steps {
             if let Step::Write { pieces, .. } = step {
-                pieces.extend(inodes.by_ref().take(parts.next().map_or(0, Vec::len)));
+                let count = part_counts.next().unwrap_or(0);
+                pieces.extend(inodes.by_ref().take(count));
             }
         }
         transaction.spares = inodes.collect();
-        let (Sender { session, credentials, timeout }, mut _spares) = (sender, Vec::new());
+
+        let Sender { session, credentials, timeout } = sender;
         let last_try = Instant::now() + timeout;
+        // Keeps the spares of the latest try open.
+        let mut newer_spares: Vec<InUse>;
         loop {
             let command = Command::Transaction(Box::new(transaction.clone()));
             match self.submit_within(session, credentials, command, Bytes::new(), Instant::now() + timeout).await {
                 Err(Failure::Refused(Refusal::Raced)) if Instant::now() < last_try => {}
                 outcome => return outcome,
             }
-            _spares = self.stage_all(sender, vec![Bytes::new(); versions]).await?;
-            transaction.spares = _spares.iter().map(|piece| piece.ino).collect();
+            // Another client has changed a file since the pieces were staged, so the version of that file would fall.
+            // Try again with newer spares.
+            newer_spares = self.stage_all(sender, vec![Bytes::new(); versions_needed]).await?;
+            transaction.spares = newer_spares.iter().map(InUse::ino).collect();
         }
     }
 
-    /// Send a content as pieces. They stay until the result is dropped.
+    /// Stage a content as pieces. The pieces exist until the result is dropped.
     #[inline(never)]
     pub fn stage_content(&self, sender: Sender, content: &Bytes) -> BoxFuture<'_, Result<Vec<InUse>, Failure>> {
         Box::pin(self.stage_all(sender, split(content)))
@@ -89,23 +108,28 @@ impl Proxy {
         stream::iter(bodies).map(|body| self.stage(sender, body)).buffered(AT_ONCE).try_collect().await
     }
 
+    /// Stage one piece, and keep it open.
     async fn stage(&self, Sender { session, credentials, timeout }: Sender, body: Bytes) -> Result<InUse, Failure> {
-        let (command, deadline) = (Command::Stage { length: body.len() as u32 }, Instant::now() + timeout);
+        let command = Command::Stage { length: body.len() as u32 };
+        let deadline = Instant::now() + timeout;
         loop {
-            let Attributes { ino, .. } =
-                match self.submit_within(session, credentials, command.clone(), body.clone(), deadline).await {
-                    // Nobody sees a piece.
-                    Err(Failure::Unknown) => return Err(Failure::NoMajority),
-                    staged => typed(staged?)?,
-                };
-            // This fails if the cluster has already asked whether the inode is in use, and the answer was no.
-            if let Some(piece) = self.keep_open(ino) {
+            let reply = match self.submit_within(session, credentials, command.clone(), body.clone(), deadline).await {
+                // No other client can see a piece. So even if the command was executed, nothing visible has changed.
+                Err(Failure::Unknown) => return Err(Failure::NoMajority),
+                staged => staged?,
+            };
+            let Attributes { ino, .. } = typed(reply)?;
+            // The cluster may already have asked about the new orphan, and this session has then reported it as unused.
+            // In that case the piece is lost, and is staged again.
+            let opened = self.keep_open(ino);
+            if let Some(piece) = opened {
                 return Ok(piece);
             }
         }
     }
 }
 
+/// Split a content into the bodies of its pieces.
 fn split(content: &Bytes) -> Vec<Bytes> {
     content.chunks(BODY_BYTES_MAX).map(|part| content.slice_ref(part)).collect()
 }

@@ -1,4 +1,7 @@
-//! What the calls of a proxy share while it writes behind, and how they wait for the sender.
+//! What the calls of a proxy share while it writes behind, and how they wait for the [sender](super::sender).
+//!
+//! The calls and the sender share the [`Holder`] under one lock. A call that cannot go on wakes the sender, and checks
+//! again each time the sender has made progress. For example, `fsync` waits until the last queued change is confirmed.
 
 use super::holder::Holder;
 use super::programs::Programs;
@@ -14,45 +17,48 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// How a proxy writes behind.
+/// The options of write-behind.
 pub struct WriteBehind {
     /// How long the cluster waits for this client if it falls silent with borrowed inodes.
     pub lifetime: Duration,
     /// How long closing the proxy waits for each request of the queue.
     pub close_time: Duration,
-    /// Whether changes of this file's content must return their real versions.
+    /// Tells whether changes of this file's content must return their real versions, and so cannot be queued.
     pub needs_versions: Box<dyn Fn(Ino) -> bool + Send + Sync>,
 }
 
+/// The counters of write-behind, for metrics.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct WriteBehindStatus {
     pub borrowed_inodes: usize,
     pub queued_changes: usize,
-    /// Since the proxy was opened.
+    /// This and the following counters begin when the proxy is opened.
     pub lost_changes: usize,
     pub recalls: u64,
-    /// How many changes were synchronous, by the reason.
+    /// How many changes were synchronous, with the name of each reason.
     pub synchronous: Vec<(&'static str, u64)>,
 }
 
+/// The write-behind of one proxy. Its methods are in this file, and in `changes`, `reads`, `sender` and `loss`.
 pub(crate) struct WriteBehindClient {
     pub(super) shared: Arc<ProxyParts>,
     pub(super) options: WriteBehind,
     pub(super) holder: Mutex<Holder>,
-    /// Unset: all callers count as one program.
+    /// Tells the programs apart after a loss. If it is not set, all callers count as one program.
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
-    /// Tells what a command needs while there is no delegation.
-    pub(super) empty: Shadow,
-    /// To the sender: somebody waits.
+    /// A shadow without inodes. While there is no delegation, it tells which inodes a command needs.
+    pub(super) empty_shadow: Shadow,
+    /// Ends the pause of the sender, for example because a call waits for it.
     pub(super) urgent: Notify,
-    /// To the sender: the queue has enough data for a request.
+    /// Tells a streaming sender that the queue has enough data for another request.
     pub(super) filled: Notify,
-    /// From the sender: the holder has changed.
+    /// Tells the waiting calls that the sender may have changed `holder`.
     pub(super) progress: Notify,
     pub(super) warnings: Repeated,
 }
 
+/// A query in flight.
 pub(super) type PendingAnswer<'a> = BoxFuture<'a, Result<Answer, Failure>>;
 
 impl WriteBehindClient {
@@ -62,7 +68,7 @@ impl WriteBehindClient {
             options,
             holder: Mutex::default(),
             programs: OnceLock::new(),
-            empty: Shadow::new(SessionId(0)),
+            empty_shadow: Shadow::new(SessionId(0)),
             urgent: Notify::new(),
             filled: Notify::new(),
             progress: Notify::new(),
@@ -70,8 +76,8 @@ impl WriteBehindClient {
         }
     }
 
-    /// Wait until the sender has made `check` succeed.
-    pub(super) async fn until<T>(
+    /// Wait until `check` returns a value. It runs at once, and again whenever the sender has made progress.
+    pub(super) async fn wait_for<T>(
         &self,
         deadline: Instant,
         mut check: impl FnMut(&mut Holder) -> Option<T>,
@@ -89,34 +95,36 @@ impl WriteBehindClient {
         }
     }
 
+    /// Tell the policy that a call has waited for the cluster since this time.
     pub fn note_waited(&self, since: Instant) {
         self.holder.lock().policy.note_waited(since.elapsed(), Instant::now());
     }
 
     /// Wait until the sender has made this condition true.
-    pub(super) async fn until_true(&self, deadline: Instant, is_true: impl Fn(&Holder) -> bool) -> Result<(), Failure> {
-        self.until(deadline, |holder| if is_true(holder) { Some(()) } else { None }).await
+    pub(super) async fn wait_until(&self, deadline: Instant, is_true: impl Fn(&Holder) -> bool) -> Result<(), Failure> {
+        self.wait_for(deadline, |holder| if is_true(holder) { Some(()) } else { None }).await
     }
 
-    /// Wait until the cluster has this entry of the queue, or the queue was given up.
-    pub(super) async fn confirmed(&self, entry: u64, deadline: Instant) -> Result<(), Failure> {
-        self.until_true(deadline, |holder| holder.queue.confirmed >= entry).await
+    /// Wait until the cluster has the entry of the queue with this number, or the queue was given up.
+    pub(super) async fn wait_confirmed(&self, entry: u64, deadline: Instant) -> Result<(), Failure> {
+        self.wait_until(deadline, |holder| holder.queue.confirmed >= entry).await
     }
 
-    /// The same for all changes so far.
-    pub(super) async fn all_confirmed(&self, deadline: Instant) -> Result<(), Failure> {
+    /// Wait until the cluster has all changes that were queued so far, or the queue was given up.
+    pub(super) async fn wait_all_confirmed(&self, deadline: Instant) -> Result<(), Failure> {
         let last = self.holder.lock().queue.last_change;
-        self.confirmed(last, deadline).await
+        self.wait_confirmed(last, deadline).await
     }
 
+    /// Wait until all completed changes are durable. Fails if the caller may have lost changes.
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
         self.holder.lock().policy.note_sync(Instant::now());
         if !bugs::is_enabled(Bug::SyncWithoutWait) {
             // After a timeout the changes stay queued, so their outcome is unknown.
-            self.all_confirmed(deadline).await.or(Err(Failure::Unknown))?;
+            self.wait_all_confirmed(deadline).await.or(Err(Failure::Unknown))?;
         }
-        // A loss ends that wait too.
-        self.admit_caller().await.map(drop)
+        // The wait also ends if the changes are lost.
+        self.check_caller().await.map(drop)
     }
 
     /// Send the queue, and return the delegation. Waits as long as the cluster keeps confirming entries.
@@ -135,14 +143,14 @@ impl WriteBehindClient {
                 }
                 holder.queue.confirmed
             };
-            let progress = self.confirmed(confirmed + 1, Instant::now() + self.options.close_time).await;
+            let progress = self.wait_confirmed(confirmed + 1, Instant::now() + self.options.close_time).await;
             if progress.is_err() {
                 self.give_up(&mut self.holder.lock(), "no majority has answered before the mount ended");
             }
         }
-        if self.holder.lock().lost == lost_before
-            && let Some(programs) = self.programs.get()
-        {
+
+        let has_lost_nothing = self.holder.lock().lost == lost_before;
+        if has_lost_nothing && let Some(programs) = self.programs.get() {
             programs.note_closed();
         }
     }

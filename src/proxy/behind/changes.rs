@@ -1,4 +1,10 @@
-//! How a command is queued, or else prepared to be sent at once.
+//! How a command is queued, or else prepared to be sent synchronously.
+//!
+//! The shadow can execute a command only if it holds all inodes that the command uses. For example, a program unlinks
+//! `a/b`, and nothing is borrowed yet. The shadow says that it lacks the directory `a`, and the inode with the name
+//! `b`. So the client looks `b` up, asks for a grant of both inodes, and waits for the sender. Then the shadow executes
+//! the unlink, and the command is queued. If the [policy](super::policy) is against a grant, the command is synchronous
+//! instead.
 //!
 //! Two invariants keep the cluster's state a prefix of what programs have done:
 //!
@@ -8,7 +14,7 @@
 use super::calls::{PendingAnswer, WriteBehindClient};
 use super::holder::Holder;
 use super::policy::Reason;
-use super::queue::Altered;
+use super::queue::AlteredBytes;
 use super::walk::Forecast;
 use crate::ask;
 use crate::client::caller;
@@ -26,67 +32,85 @@ use std::time::Instant;
 /// The most directories that are listed ahead for one grant.
 const LISTINGS_AHEAD_MAX: usize = 64;
 
-/// What a command needs next.
+/// A command, as a front end has submitted it.
+#[derive(Clone, Copy)]
+pub(crate) struct CommandCall<'a> {
+    /// The only session that may execute the command; `None`: any.
+    pub within: Option<SessionId>,
+    pub credentials: Credentials,
+    pub command: &'a Command,
+    pub body: &'a Bytes,
+}
+
+/// What must happen next for a command.
 enum NextStep {
+    /// Nothing: the shadow has executed or refused the command.
     Done(Result<Reply, Refusal>),
+    /// Find out which inode has this name, so that a grant can ask for it.
     LookUp(Location),
+    /// List the directories that the program will reach next, so that the same grant can ask for their inodes.
     LookAhead(Forecast),
+    /// Send the command synchronously, for this reason.
     Synchronous(Reason),
-    /// Changes were lost since its caller was admitted.
-    Admit,
+    /// Check the caller again, because changes were lost since the last check.
+    CheckCaller,
 }
 
 /// What was found out for a command that the shadow cannot execute yet.
 #[derive(Default)]
 struct Preparation {
-    /// What lookups have found at the names of the command.
+    /// The names of the command that were looked up, each with its inode. `None`: the name does not exist.
     found: Vec<(Location, Option<Ino>)>,
     has_looked_ahead: bool,
 }
 
+/// The result of [`Proxy::prefetch`](crate::Proxy::prefetch).
 type PendingPrefetch<'a> = BoxFuture<'a, Option<Answer>>;
 
 impl WriteBehindClient {
-    /// Execute a command in the shadow. `None`: the caller must send it, and all earlier changes are durable.
+    /// Execute a command on the shadow and queue it, if possible. `None`: the caller must send the command itself, and
+    /// all earlier changes are durable.
+    ///
+    /// `look_up` and `prefetch` run the queries that prepare a grant.
     pub async fn queue<'a>(
         &self,
-        within: Option<SessionId>,
-        credentials: Credentials,
-        (command, body): (&Command, &Bytes),
+        call: CommandCall<'_>,
         look_up: impl Fn(Query) -> PendingAnswer<'a>,
         prefetch: impl Fn(Query) -> PendingPrefetch<'a>,
         deadline: Instant,
     ) -> Result<Option<Reply>, Failure> {
-        check_body(command, body)?;
+        let command = call.command;
+        check_body(command, call.body)?;
         if matches!(command, Command::Closed { .. }) {
             // Watchers must get the changes of a file before its close.
-            self.all_confirmed(deadline).await?;
+            self.wait_all_confirmed(deadline).await?;
             return Ok(None);
         }
         if is_about_locks(command) {
             let session = self.shared.current.session(deadline).await?;
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
-        // Waiters exist only in the cluster.
-        let mut at_once = command.clone();
-        if let Command::Lock { wait, .. } = &mut at_once {
-            *wait = false;
-        }
+
+        // A lock request can wait only in the cluster. So the shadow just tries the lock, and a conflict makes the
+        // command synchronous.
         let would_wait = matches!(command, Command::Lock { wait: true, .. });
-        let is_rename = matches!(command, Command::Rename { .. });
+        let shadow_command = without_waiting(command);
+        let shadow_call = CommandCall { command: &shadow_command, ..call };
+
+        // A program that has lost changes must make no further ones, but must still be able to unlock.
+        let must_check_caller = !is_about_locks(command);
+        let mut lost_at_check = if must_check_caller { self.check_caller().await? } else { 0 };
+
         let mut preparation = Preparation::default();
-        // A program that has lost changes must still be able to unlock.
-        let needs_admission = !is_about_locks(command);
-        let mut admitted = if needs_admission { self.admit_caller().await? } else { 0 };
         let reason = loop {
-            let next = |holder: &mut Holder| {
-                if needs_admission && holder.lost != admitted {
-                    return Some(NextStep::Admit);
+            let next_step = |holder: &mut Holder| {
+                if must_check_caller && holder.lost != lost_at_check {
+                    return Some(NextStep::CheckCaller);
                 }
-                self.try_queue(holder, within, credentials, (&at_once, body), &mut preparation)
+                self.try_queue(holder, shadow_call, &mut preparation)
             };
-            match self.until(deadline, next).await? {
-                NextStep::Admit => admitted = self.admit_caller().await?,
+            match self.wait_for(deadline, next_step).await? {
+                NextStep::CheckCaller => lost_at_check = self.check_caller().await?,
                 NextStep::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
                 NextStep::Done(outcome) => return Ok(Some(outcome?)),
                 NextStep::Synchronous(reason) => break reason,
@@ -94,32 +118,35 @@ impl WriteBehindClient {
                     self.look_ahead(forecast, &prefetch).await;
                     preparation.has_looked_ahead = true;
                 }
-                NextStep::LookUp(at) => match look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await {
-                    Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => {
+                NextStep::LookUp(at) => {
+                    let answer = look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await;
+                    let may_be_queued = preparation.add_lookup(command, at, answer)?;
+                    if !may_be_queued {
                         break Reason::Command;
                     }
-                    Ok(Answer::Attributes(found)) => preparation.found.push((at, Some(found.ino))),
-                    Err(Failure::Refused(Refusal::NoSuchName)) => preparation.found.push((at, None)),
-                    Ok(_) | Err(Failure::Refused(_)) => break Reason::Command,
-                    Err(failure) => return Err(failure),
-                },
+                }
             }
         };
+
         self.before_synchronous(command, reason, deadline).await?;
-        if needs_admission && self.holder.lock().lost != admitted {
-            self.admit_caller().await?;
+        // That wait may have ended with a loss.
+        if must_check_caller && self.holder.lock().lost != lost_at_check {
+            self.check_caller().await?;
         }
         Ok(None)
     }
 
-    /// List the trees that a walk reaches next, so that the next grant has their inodes. The program finds these
-    /// listings in memory later. This stops at a directory that others use.
+    /// List the trees that a [walk](super::walk) reaches next, so that the next grant has their inodes. The program
+    /// later finds these listings in the cache. This stops at a directory that other clients use.
     async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
-        let Forecast { entered: mut predicted, mut trees, inodes_max } = forecast;
+        let Forecast { entered, mut trees, inodes_max } = forecast;
+        let mut predicted = entered;
         for _ in 0..LISTINGS_AHEAD_MAX {
             let Some(directory) = trees.pop() else { break };
             let listing = prefetch(ask::read_directory(directory, 0, ask::PAGE_ENTRIES).query).await;
             let Some(Answer::Directory { entries, .. }) = listing else { break };
+
+            // `trees` is a stack. So the reverse order visits the first subdirectory next, as the program will.
             let mut inodes = vec![directory];
             for DirectoryEntry { attributes, .. } in entries.iter().rev() {
                 match attributes.kind {
@@ -127,6 +154,7 @@ impl WriteBehindClient {
                     _ => inodes.push(attributes.ino),
                 }
             }
+
             let holder = self.holder.lock();
             let is_shared = inodes.iter().any(|ino| holder.policy.is_paused(*ino, Instant::now()));
             inodes.retain(|ino| !holder.holds(*ino));
@@ -138,32 +166,30 @@ impl WriteBehindClient {
         self.holder.lock().predicted = predicted;
     }
 
-    /// `None`: the command must wait for the sender.
-    fn try_queue(
-        &self,
-        holder: &mut Holder,
-        within: Option<SessionId>,
-        credentials: Credentials,
-        (command, body): (&Command, &Bytes),
-        Preparation { found, has_looked_ahead }: &mut Preparation,
-    ) -> Option<NextStep> {
+    /// Queue a command if the shadow can execute it, and otherwise say what it needs. `None`: the command must wait for
+    /// the sender, which brings a grant, makes space in the queue, or completes the return.
+    fn try_queue(&self, holder: &mut Holder, call: CommandCall, preparation: &mut Preparation) -> Option<NextStep> {
+        let command = call.command;
         if holder.is_closing || caller::is_gone() {
             return Some(NextStep::Synchronous(Reason::Command));
         }
-        let mut shadow = &self.empty;
+        let mut shadow = &self.empty_shadow;
         if let Some(delegation) = &holder.delegation {
             if !delegation.is_usable() || !holder.queue.has_space() {
                 return None;
             }
             shadow = &delegation.shadow;
-            if within.is_some_and(|session| session != shadow.session()) {
+            if call.within.is_some_and(|session| session != shadow.session()) {
                 return Some(NextStep::Synchronous(Reason::Command));
             }
         }
+
         let is_mapped = |ino| (self.options.needs_versions)(ino);
         let (mut inodes, names) = match shadow.plan(command) {
             Plan::Never => return Some(NextStep::Synchronous(Reason::Command)),
-            _ if command.changed_content().is_some_and(is_mapped) => return Some(NextStep::Synchronous(Reason::Mapped)),
+            _ if command.changed_content().is_some_and(is_mapped) => {
+                return Some(NextStep::Synchronous(Reason::Mapped));
+            }
             Plan::Ready { file } => {
                 let now = Instant::now();
                 holder.policy.note_change(None, now);
@@ -171,36 +197,39 @@ impl WriteBehindClient {
                     holder.walk.note_changed(ino, now);
                     holder.policy.bursts.note_used(ino, now);
                 }
-                return self.execute(holder, credentials, (command, body), file).map(NextStep::Done);
+                return self.execute(holder, call, file).map(NextStep::Done);
             }
             Plan::Lacks { inodes, names } => (inodes, names),
         };
-        // What was found before a grant may have changed until then.
+
+        // The shadow lacks `inodes`, and the inodes with these `names`. A name may have changed between its lookup and
+        // the grant. So forget a lookup once its inode is borrowed, or, if it found nothing, once its directory is.
+        let found = &mut preparation.found;
         found.retain(|(at, ino)| !shadow.holds(ino.unwrap_or(at.parent)));
         inodes.extend(found.iter().filter_map(|(_, ino)| *ino));
-        if !inodes.is_empty()
-            && let Err(reason) = holder.policy.may_ask(&inodes, Instant::now())
-        {
-            return Some(NextStep::Synchronous(reason));
+
+        if !inodes.is_empty() {
+            let allowed = holder.policy.may_ask(&inodes, Instant::now());
+            if let Err(reason) = allowed {
+                return Some(NextStep::Synchronous(reason));
+            }
         }
         if let Some(unknown) = names.into_iter().find(|name| found.iter().all(|(at, _)| at != name)) {
             return Some(NextStep::LookUp(unknown));
         }
-        if !*has_looked_ahead && let Some(forecast) = holder.walk.forecast(&inodes) {
+        if !preparation.has_looked_ahead
+            && let Some(forecast) = holder.walk.forecast(&inodes)
+        {
             return Some(NextStep::LookAhead(forecast));
         }
         holder.wanted.get_or_insert_default().extend(inodes);
         None
     }
 
-    /// Execute a command that is [`Plan::Ready`], and queue it. `None`: there is no delegation.
-    fn execute(
-        &self,
-        holder: &mut Holder,
-        credentials: Credentials,
-        (command, body): (&Command, &Bytes),
-        file: Option<Ino>,
-    ) -> Option<Result<Reply, Refusal>> {
+    /// Execute a command that is [`Plan::Ready`] on the shadow, and queue it if it succeeds. `file` is the file that
+    /// may get a new version. `None`: there is no delegation.
+    fn execute(&self, holder: &mut Holder, call: CommandCall, file: Option<Ino>) -> Option<Result<Reply, Refusal>> {
+        let CommandCall { credentials, command, body, .. } = call;
         let time = holder.next_time()?;
         let delegation = holder.delegation.as_mut()?;
         let used = delegation.shadow.uses(command);
@@ -208,6 +237,8 @@ impl WriteBehindClient {
             Ok(executed) => executed,
             Err(refusal) => return Some(Err(refusal)),
         };
+
+        // Outdate the cached answers of the cluster, and the earlier answers of the shadow.
         let touched = Touch::of(command);
         if !touched.is_empty()
             && let Some(cache) = self.shared.cache.get()
@@ -215,48 +246,89 @@ impl WriteBehindClient {
             cache.begin_queued(&touched);
             cache.report_borrowed(Some(used));
         }
+
+        // The front end must know which programs a loss of the queue would affect.
         let changes_files = !touched.is_empty() || file.is_some();
         if changes_files && let Some(programs) = self.programs.get() {
             programs.note_queued(caller::thread().unwrap_or(0));
         }
-        let altered = file.map(|file| Altered::new(file, command, &reply));
+
+        let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
         holder.queue.push_change(change, body.clone(), altered, touched);
-        if holder.queue.bytes >= BODY_BYTES_MAX {
+        let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
+        if has_full_request {
             self.urgent.notify_one();
             self.filled.notify_one();
         }
         Some(Ok(reply))
     }
 
+    /// Wait until a command may be sent synchronously: all earlier changes are confirmed, and the command needs no
+    /// inode that this client has borrowed.
     async fn before_synchronous(&self, command: &Command, reason: Reason, deadline: Instant) -> Result<(), Failure> {
-        let mut returned = None;
+        let mut ending_delegation = None;
         {
             let mut holder = self.holder.lock();
             holder.policy.note_change(Some(reason), Instant::now());
             *holder.synchronous.entry(reason).or_default() += 1;
-            // Otherwise the cluster would recall it, which takes longer.
+            // If the command uses a borrowed inode, return the delegation now. Otherwise the cluster would recall it,
+            // which takes longer.
             if let Some(delegation) = &mut holder.delegation
                 && delegation.shadow.is_used_by(command)
             {
                 delegation.end();
-                returned = Some(delegation.id);
+                ending_delegation = Some(delegation.id);
             }
         }
-        self.all_confirmed(deadline).await?;
-        if returned.is_some() {
-            self.until_true(deadline, |holder| holder.delegation_id() != returned).await?;
+
+        self.wait_all_confirmed(deadline).await?;
+        if ending_delegation.is_some() {
+            self.wait_until(deadline, |holder| holder.delegation_id() != ending_delegation).await?;
         }
         Ok(())
     }
 
-    /// `false`: the close was not queued.
+    /// Queue the report that a file was closed, if the file is borrowed. `false`: the report was not queued.
     pub fn queue_close(&self, ino: Ino) -> bool {
         let mut holder = self.holder.lock();
         if !holder.queue.has_space() || holder.usable_for(ino).is_none() {
             return false;
         }
         let close = Command::Closed { inodes: vec![ino] };
-        let outcome = self.execute(&mut holder, Credentials::default(), (&close, &Bytes::new()), None);
+        let body = Bytes::new();
+        let call = CommandCall { within: None, credentials: Credentials::default(), command: &close, body: &body };
+        let outcome = self.execute(&mut holder, call, None);
         outcome.is_some()
     }
+}
+
+impl Preparation {
+    /// Record the answer to the lookup of a name of this command. `false`: the command cannot be queued.
+    fn add_lookup(
+        &mut self,
+        command: &Command,
+        at: Location,
+        answer: Result<Answer, Failure>,
+    ) -> Result<bool, Failure> {
+        let is_rename = matches!(command, Command::Rename { .. });
+        let ino = match answer {
+            // The move of a directory is never queued.
+            Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => return Ok(false),
+            Ok(Answer::Attributes(found)) => Some(found.ino),
+            Err(Failure::Refused(Refusal::NoSuchName)) => None,
+            Ok(_) | Err(Failure::Refused(_)) => return Ok(false),
+            Err(failure) => return Err(failure),
+        };
+        self.found.push((at, ino));
+        Ok(true)
+    }
+}
+
+/// A copy of this command that fails instead of waiting for a lock.
+fn without_waiting(command: &Command) -> Command {
+    let mut copy = command.clone();
+    if let Command::Lock { wait, .. } = &mut copy {
+        *wait = false;
+    }
+    copy
 }

@@ -1,20 +1,26 @@
 //! The leader's wall clock, as a holder knows it. Queued changes get their times from it.
 //!
-//! `make` compares the times of files that different mounts have written, so the error must be below the time in which
-//! one machine can tell another of its change. A commit takes much longer. So each receipt has two readings of the
-//! leader's clock, before and after the commit, as in NTP (RFC 5905, section 8). They bound its offset to this
-//! machine's clock, and the fastest messages give the closest bounds.
+//! `make` compares the times of files that different mounts have written. So the error of this clock must be below the
+//! time in which one machine can tell another of its change. A commit takes much longer than that, so one reading of
+//! the leader's clock is not enough. Each receipt has two readings, before and after the commit, as in NTP (RFC 5905,
+//! section 8).
+//!
+//! For example, a request is sent at 0 ms, and its response arrives at 10 ms. The leader's clock showed 100.1 ms at the
+//! stamp, and 109.9 ms at the response. At the arrival, that clock therefore shows at least 109.9 ms, and at most 110.1
+//! ms. The fastest messages give the closest bounds, so the bounds of all receipts are combined.
 
 use keelfs_fs::Timestamp;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// Two clocks are taken to drift apart by at most one part in so many.
+/// Two clocks are assumed to drift apart by at most one part in so many.
 const DRIFT_PARTS: i128 = 5000;
-/// A response is taken to travel at most so long. The upper bound alone says little after a large or repeated request.
+/// A response is assumed to travel at most this long. That limits the estimate when the upper bound says little, as
+/// after a large or repeated request.
 const TRAVEL_NS_MAX: i128 = 1_000_000;
 
-/// At this instant, the leader's clock was between these times, in nanoseconds since 1970.
+/// Bounds for the leader's clock: at the instant `at`, it was between `earliest` and `latest`, in nanoseconds since
+/// 1970.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderClock {
     at: Instant,
@@ -23,7 +29,8 @@ pub struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// The leader has `stamped` a request after it was `sent`, and `answered` before the response was `received`.
+    /// The bounds from one request. By its own clock, the leader has `stamped` the request after it was `sent`, and has
+    /// `answered` before the response was `received`.
     pub fn measured(sent: Instant, stamped: Timestamp, answered: Timestamp, received: Instant) -> LeaderClock {
         let earliest = nanos(answered);
         let latest = nanos(stamped.min(answered)) + (received - sent).as_nanos() as i128;
@@ -39,14 +46,18 @@ impl LeaderClock {
         if earliest <= latest { LeaderClock { at: self.at, earliest, latest } } else { self }
     }
 
+    /// An estimate of the leader's clock now.
     pub fn now(&self) -> Timestamp {
+        // The thread may be interrupted between the readings of the two local clocks. So the lower bound is for an
+        // instant before the reading of the wall clock, and the upper bound for an instant after it.
         let before = Instant::now();
         let own = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as i128;
-        // The thread may have been interrupted between two readings.
-        let time = estimate(self.advanced_to(before).earliest, self.advanced_to(Instant::now()).latest, own);
+        let after = Instant::now();
+        let time = estimate(self.advanced_to(before).earliest, self.advanced_to(after).latest, own);
         Timestamp { seconds: time.div_euclid(NANOS_PER_SECOND) as i64, nanos: time.rem_euclid(NANOS_PER_SECOND) as u32 }
     }
 
+    /// The bounds for a later instant, widened by the possible drift.
     fn advanced_to(self, at: Instant) -> LeaderClock {
         let elapsed = at.saturating_duration_since(self.at).as_nanos() as i128;
         let drift = elapsed / DRIFT_PARTS;
@@ -54,9 +65,14 @@ impl LeaderClock {
     }
 }
 
-/// If this machine's `own` clock is within the bounds, it is better synchronized than the bounds can tell.
+/// Choose a time between the bounds. If this machine's `own` clock is within them, it is assumed to be synchronized
+/// better than the bounds can tell. Otherwise this is the middle, but at most `TRAVEL_NS_MAX` above the lower bound.
 fn estimate(earliest: i128, latest: i128, own: i128) -> i128 {
-    if (earliest..=latest).contains(&own) { own } else { earliest + TRAVEL_NS_MAX.min((latest - earliest) / 2) }
+    if (earliest..=latest).contains(&own) {
+        return own;
+    }
+    let half_width = (latest - earliest) / 2;
+    earliest + half_width.min(TRAVEL_NS_MAX)
 }
 
 fn nanos(time: Timestamp) -> i128 {

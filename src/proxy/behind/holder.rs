@@ -1,11 +1,27 @@
-//! A client's side of its delegation. Nothing here waits.
+//! What a client knows of its delegation, and which entries it sends next. This is plain data under one lock: nothing
+//! here waits or sends.
 //!
-//! A delegation begins with the receipt of a grant, and ends with the receipt of its return. At most one grant is on its
-//! way, and no change is queued after the return.
+//! A client has at most one delegation. Grants, changes and the return all travel through the same [`Queue`], and the
+//! cluster answers each request with a [`Receipt`], which describes the delegation after these entries. For example:
+//!
+//! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::wanted`], and waits.
+//! 2. The sender calls [`Holder::next_request`], which queues a grant for 5, and for inodes that will probably be
+//!    needed.
+//! 3. [`Holder::confirm`] gets the receipt. That begins the [`Delegation`], and copies the granted inodes into its
+//!    shadow. The waiting command now runs on the shadow. Later grants add inodes to the same delegation.
+//! 4. The delegation is recalled, or the client becomes idle. `next_request` queues the return.
+//! 5. The receipt of the return names no delegation, so `confirm` drops the shadow.
+//!
+//! Invariants:
+//!
+//! * At most one grant is queued or in flight.
+//! * No change is queued after the return, because the cluster would refuse it.
+//! * The shadow is used only for `SHADOW_VALID_TIME` after the last confirmed request was first sent. The cluster waits
+//!   longer than that for a silent holder, so no other client can have changed the inodes meanwhile.
 
 use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
-use super::queue::{Payload, Queue};
+use super::queue::{Batch, Queue};
 use super::walk::Walk;
 use crate::client::changes::Touch;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -18,209 +34,267 @@ use keelfs_fs::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+/// How far the time of a queued change may be ahead of the leader's clock in the last receipt. This leaves a margin to
+/// what the cluster allows.
+const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
+
+/// The state of write-behind in one client. It outlasts each single delegation.
 #[derive(Default)]
 pub struct Holder {
     pub delegation: Option<Delegation>,
     pub queue: Queue,
     pub policy: Policy,
     pub walk: Walk,
-    /// What the next grant asks for too, because the walk will get there.
+    /// The inodes that the [`Walk`] will probably reach next. The next grant asks for them too.
     pub predicted: Vec<Ino>,
-    /// What callers wait for, and what the grant on its way has of that.
+    /// The inodes that waiting commands need. `None`: no command waits for a grant. An empty set asks for a grant too:
+    /// each grant also supplies the numbers for new inodes.
     pub wanted: Option<BTreeSet<Ino>>,
-    asked: Option<Vec<Ino>>,
-    /// The latest time of a change that a program has seen. Later changes must get later times.
-    seen: Timestamp,
+    /// The wanted inodes for which the unconfirmed grant asks. `None`: there is no such grant.
+    requested: Option<Vec<Ino>>,
+    /// The latest time that a program has seen in the attributes of a file. Later changes must get later times.
+    latest_seen_time: Timestamp,
+    /// The proxy is being closed, so no more commands are queued.
     pub is_closing: bool,
-    /// The changes of all losses so far.
+    /// How many changes were lost so far. A change of this number shows that there was a new loss.
     pub lost: usize,
+    /// How many delegations were recalled so far.
     pub recalls: u64,
+    /// How many changes were synchronous so far, for each reason.
     pub synchronous: BTreeMap<Reason, u64>,
 }
 
+/// The client's right to change some inodes without asking the cluster, from the first grant to the return.
 pub struct Delegation {
+    /// The log index of the first grant.
     pub id: LogIndex,
+    /// The borrowed inodes, with all queued changes applied.
     pub shadow: Shadow,
     phase: Phase,
     is_recalled: bool,
-    /// No request had to be repeated. One that overtakes another costs the disks as much as one that is executed.
+    /// Whether several requests may be in flight. This ends when a request has to be repeated: the requests behind it
+    /// are then refused, and still cost the disks as much as if they had been executed.
     pub may_stream: bool,
     begun: Instant,
-    /// Since the boot, so that sleep counts.
+    /// Until when the shadow may be used. This is a time since the boot, so that a sleep of the machine counts.
     valid_until: Duration,
+    /// The source of the times of queued changes.
     clock: LeaderClock,
-    /// The cluster does not follow a much later time, and before format 13 refuses the change.
+    /// The upper limit for those times. The cluster's wall time would not follow a change with a much later time, and
+    /// before format 13 the cluster would refuse that change.
     time_max: Timestamp,
 }
 
-/// When a request was first sent.
+/// When a request was first sent, by two clocks.
 #[derive(Clone, Copy)]
 pub struct SendTime {
     pub at: Instant,
+    /// Unlike `at`, this clock continues while the machine sleeps.
     pub since_boot: Duration,
 }
 
+/// The phases of a delegation, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
+    /// The shadow executes commands and answers queries.
     InUse,
+    /// The shadow is no longer used, and the sender is to queue the return.
     Ending,
+    /// The return is queued or in flight.
     ReturnQueued,
 }
 
 impl Delegation {
+    /// Whether the shadow may execute commands and answer queries now.
     pub fn is_usable(&self) -> bool {
         self.phase == Phase::InUse && since_boot() < self.valid_until
     }
 
+    /// How long the shadow stays valid without another receipt.
     pub fn usable_time(&self) -> Duration {
         self.valid_until.saturating_sub(since_boot())
     }
 
-    /// Whether it must be returned, however busy the client is.
-    fn is_due(&self, now: Instant) -> bool {
-        !self.is_usable() || self.shadow.is_full() || now > self.begun + DELEGATION_HOLD_TIME
+    /// Whether the delegation must be returned, however busy the client is.
+    fn must_be_returned(&self, now: Instant) -> bool {
+        let is_too_old = now > self.begun + DELEGATION_HOLD_TIME;
+        !self.is_usable() || self.shadow.is_full() || is_too_old
     }
 
+    /// Stop using the shadow. The sender then queues the return.
     pub fn end(&mut self) {
-        self.phase = self.phase.max(Phase::Ending);
+        if self.phase == Phase::InUse {
+            self.phase = Phase::Ending;
+        }
     }
 
+    /// The leader's wall time, as far as the client knows it.
     fn time(&self) -> Timestamp {
         self.clock.now().min(self.time_max)
     }
 }
 
 impl Holder {
+    /// Whether the sender has nothing to do.
     pub fn is_idle(&self) -> bool {
         self.delegation.is_none() && self.wanted.is_none() && !self.queue.has_unsent()
     }
 
+    /// Whether this inode is borrowed, even if the delegation is no longer usable.
     pub fn holds(&self, ino: Ino) -> bool {
         self.delegation.as_ref().is_some_and(|delegation| delegation.shadow.holds(ino))
-    }
-
-    /// A program has got these attributes. The ctime of a file stays in the future after a clock was corrected, so then
-    /// its mtime counts.
-    pub fn note_seen(&mut self, inode: &Attributes) {
-        if inode.ctime <= self.seen {
-            return;
-        }
-        let now = self.delegation.as_ref().map(Delegation::time);
-        let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
-        if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
-            self.seen = self.seen.max(time);
-        }
-    }
-
-    /// The earliest time for the next change. `None`: there is no delegation.
-    pub fn next_time(&mut self) -> Option<Timestamp> {
-        let now = self.delegation.as_ref()?.time();
-        if self.seen.is_far_ahead_of(now) {
-            self.seen = Timestamp::default();
-        }
-        Some(now.max(self.seen.after(1)))
     }
 
     pub fn delegation_id(&self) -> Option<LogIndex> {
         self.delegation.as_ref().map(|delegation| delegation.id)
     }
 
-    /// The delegation in which this inode can be changed now.
+    /// The id of the delegation, if it holds this inode and is usable.
     pub fn usable_for(&self, ino: Ino) -> Option<LogIndex> {
         let delegation = self.delegation.as_ref()?;
         if delegation.shadow.holds(ino) && delegation.is_usable() { Some(delegation.id) } else { None }
     }
 
-    /// The entries of the next request, with a grant or the return if one is due.
-    pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> (Vec<Queued>, Payload) {
+    // --- the times of queued changes
+
+    /// Note that a program has got these attributes, so that its later changes get later times, as `make` expects.
+    pub fn note_seen(&mut self, inode: &Attributes) {
+        if inode.ctime <= self.latest_seen_time {
+            return;
+        }
+        // Normally the ctime counts. But a ctime never decreases, and so stays in the future after a wrong clock was
+        // corrected. Then the mtime counts, unless it is far in the future too.
+        let now = self.delegation.as_ref().map(Delegation::time);
+        let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
+        if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
+            self.latest_seen_time = self.latest_seen_time.max(time);
+        }
+    }
+
+    /// The earliest time for the next queued change. `None`: there is no delegation.
+    pub fn next_time(&mut self) -> Option<Timestamp> {
+        let now = self.delegation.as_ref()?.time();
+        // A time far in the future comes from a wrong clock, and must not spread to further files.
+        if self.latest_seen_time.is_far_ahead_of(now) {
+            self.latest_seen_time = Timestamp::default();
+        }
+        let one_nanosecond_later = self.latest_seen_time.after(1);
+        Some(now.max(one_nanosecond_later))
+    }
+
+    // --- requests
+
+    /// The entries of the next request, when no request is in flight. This first queues the return or a grant, if one
+    /// is due. `lifetime` is how long the cluster is to wait for this client if it falls silent.
+    pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> Batch {
         match &mut self.delegation {
             Some(delegation) if delegation.phase == Phase::ReturnQueued => {}
-            Some(delegation) if delegation.is_due(now) || self.policy.is_idle(now) => {
+            Some(delegation) if delegation.must_be_returned(now) || self.policy.is_idle(now) => {
                 delegation.phase = Phase::ReturnQueued;
                 self.queue.push(QueuedStep::Return);
             }
-            _ if self.asked.is_none() => self.ask(lifetime, now),
+            _ if self.requested.is_none() => self.queue_grant(lifetime, now),
             _ => {}
         }
         self.queue.take()
     }
 
-    /// The entries of a request that need not wait for those in flight. `None` also if a grant or the return is due.
-    pub fn further_request(&mut self, now: Instant) -> Option<(Vec<Queued>, Payload)> {
+    /// The entries of a request that may be sent while others are in flight. `None`: the queue has too little data for
+    /// that, or a grant or the return is due, which must travel alone.
+    pub fn further_request(&mut self, now: Instant) -> Option<Batch> {
         let delegation = self.delegation.as_ref()?;
-        let is_steady = delegation.may_stream && !delegation.is_due(now) && self.wanted.is_none();
-        if is_steady && self.queue.has_stream() { Some(self.queue.take()) } else { None }
+        if !delegation.may_stream || delegation.must_be_returned(now) {
+            return None;
+        }
+        let is_grant_due = self.wanted.is_some();
+        if !is_grant_due && self.queue.has_stream() { Some(self.queue.take()) } else { None }
     }
 
-    fn ask(&mut self, lifetime: Duration, now: Instant) {
+    /// Queue a grant, if waiting commands need one.
+    fn queue_grant(&mut self, lifetime: Duration, now: Instant) {
         let Some(wanted) = self.wanted.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
-        let is_new = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
-        let asked: Vec<Ino> = wanted.into_iter().filter(is_new).take(QUEUED_ITEMS_MAX).collect();
-        if asked.is_empty() && self.delegation.as_ref().is_none_or(|delegation| delegation.shadow.has_numbers()) {
+        let may_request = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
+        let requested: Vec<Ino> = wanted.into_iter().filter(may_request).take(QUEUED_ITEMS_MAX).collect();
+        let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
+        if requested.is_empty() && !lacks_numbers {
             return;
         }
-        let beside = asked.iter().flat_map(|ino| self.policy.beside(*ino, now));
-        let expected = self.policy.bursts.expected(now).unwrap_or_default();
-        let mut inodes = asked.clone();
-        for ino in beside.chain(&predicted).chain(expected) {
-            if inodes.len() < QUEUED_ITEMS_MAX && is_new(ino) && !inodes.contains(ino) {
+
+        // Each grant takes a round of replication. So fill it up with the inodes that will probably be changed next.
+        let listed_together = requested.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
+        let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
+        let mut inodes = requested.clone();
+        for ino in listed_together.chain(&predicted).chain(expected_in_burst) {
+            let has_room = inodes.len() < QUEUED_ITEMS_MAX;
+            if has_room && may_request(ino) && !inodes.contains(ino) {
                 inodes.push(*ino);
             }
         }
-        self.queue.push(QueuedStep::Grant(Grant {
-            inodes,
-            format: FORMAT,
-            lifetime_ns: lifetime.as_nanos() as u64,
-            within: None,
-        }));
-        self.asked = Some(asked);
+
+        let grant = Grant { inodes, format: FORMAT, lifetime_ns: lifetime.as_nanos() as u64, within: None };
+        self.queue.push(QueuedStep::Grant(grant));
+        self.requested = Some(requested);
     }
 
-    /// The cluster has applied these entries.
+    // --- responses
+
+    /// Take the receipt of a request whose entries the cluster has applied.
     pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: SendTime, now: Instant) {
         let recalled = receipt.recalled;
-        match (receipt.delegation, &mut self.delegation) {
-            (Some(id), held) => {
-                let valid_until = sent.since_boot + SHADOW_VALID_TIME;
-                let time_max = receipt.clock.after(CLOCK_AHEAD_NS_MAX / 4 * 3);
-                let clock =
-                    LeaderClock::measured(sent.at, receipt.clock, receipt.answered.unwrap_or(receipt.clock), now);
-                let delegation = held.get_or_insert_with(|| Delegation {
-                    id,
-                    shadow: Shadow::new(session),
-                    phase: Phase::InUse,
-                    is_recalled: false,
-                    may_stream: true,
-                    begun: now,
-                    valid_until,
-                    clock,
-                    time_max,
-                });
-                delegation.valid_until = valid_until;
-                delegation.clock = clock.narrowed_by(delegation.clock);
-                delegation.time_max = time_max;
-                delegation.shadow.take(receipt);
-            }
-            (None, _) if entries.iter().any(|entry| entry.step == QueuedStep::Return) => self.forget(),
-            // The session has ended since. The next request finds out what that has lost.
-            (None, Some(delegation)) => delegation.end(),
-            (None, None) => {}
+        if let Some(id) = receipt.delegation {
+            self.begin_or_renew(id, session, receipt, sent, now);
+        } else if entries.iter().any(|entry| entry.step == QueuedStep::Return) {
+            self.forget_delegation();
+        } else if let Some(delegation) = &mut self.delegation {
+            // The delegation is gone without a return, so the session has ended after these entries. The cluster will
+            // refuse the next request, and the sender then finds out what was lost.
+            delegation.end();
         }
+
+        // A grant leaves out the inodes that another client uses, so do not ask for those again soon. With a recall,
+        // the grant may have failed for another reason, which the recall names.
         let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
         if has_grant {
-            for ino in self.asked.take().unwrap_or_default() {
-                // Another client uses what was refused.
+            for ino in self.requested.take().unwrap_or_default() {
                 if !self.holds(ino) && recalled.is_none() {
                     self.policy.pause(ino, now);
                 }
             }
         }
+
         if let Some(cause) = recalled {
             self.recall(cause, now);
         }
     }
 
+    /// Begin the delegation that a receipt names, or extend its validity. Newly granted inodes go into the shadow.
+    fn begin_or_renew(&mut self, id: LogIndex, session: SessionId, receipt: Receipt, sent: SendTime, now: Instant) {
+        let valid_until = sent.since_boot + SHADOW_VALID_TIME;
+        let time_max = receipt.clock.after(AHEAD_NS_MAX);
+        // A leader of an earlier release reads its clock only once.
+        let answered = receipt.answered.unwrap_or(receipt.clock);
+        let clock = LeaderClock::measured(sent.at, receipt.clock, answered, now);
+
+        let delegation = self.delegation.get_or_insert_with(|| Delegation {
+            id,
+            shadow: Shadow::new(session),
+            phase: Phase::InUse,
+            is_recalled: false,
+            may_stream: true,
+            begun: now,
+            valid_until,
+            clock,
+            time_max,
+        });
+        delegation.valid_until = valid_until;
+        delegation.clock = clock.narrowed_by(delegation.clock);
+        delegation.time_max = time_max;
+        delegation.shadow.take(receipt);
+    }
+
+    /// End the delegation, if there is one, and stop asking for grants for a while. The commands that wait for a grant
+    /// then become synchronous. Only the first recall of a delegation counts.
     pub fn recall(&mut self, cause: Cause, now: Instant) {
         if let Some(delegation) = &mut self.delegation {
             if delegation.is_recalled {
@@ -230,6 +304,7 @@ impl Holder {
             delegation.end();
             self.recalls += 1;
         }
+        // If the other client needs an inode that is not borrowed, that inode is a directory above the borrowed ones.
         let is_above = matches!(cause, Cause::Inode(ino) if !self.holds(ino));
         self.policy.note_recall(cause, is_above, now);
         self.wanted = None;
@@ -237,16 +312,17 @@ impl Holder {
 
     /// Drop the queue and the delegation. Returns what the unsent entries have touched.
     pub fn clear(&mut self) -> Vec<Touch> {
-        self.forget();
+        self.forget_delegation();
         self.queue.clear()
     }
 
-    fn forget(&mut self) {
+    /// Drop the delegation with its shadow, and the plans for further grants.
+    fn forget_delegation(&mut self) {
         let was_recalled = self.delegation.as_ref().is_some_and(|delegation| delegation.is_recalled);
         self.policy.note_return(was_recalled, Instant::now());
         self.delegation = None;
         self.wanted = None;
-        self.asked = None;
+        self.requested = None;
         self.predicted.clear();
     }
 }

@@ -1,5 +1,17 @@
-//! Write-behind: a busy client borrows the inodes that it changes, changes them in a [`keelfs_fs::Shadow`], and sends the
-//! commands later, in order. Whoever else needs one of them waits until the client has returned them all.
+//! Write-behind: a busy client completes changes in memory, and sends them to the cluster later.
+//!
+//! That is safe only for inodes that nobody else can see or change meanwhile. So the client first *borrows* them: a log
+//! entry, the *grant*, delegates them to the client's session, their *holder*. For example, `tar` unpacks many files
+//! into a directory:
+//!
+//! 1. The first few commands are *synchronous*: each waits for the cluster. Then [`policy`] finds the client busy, and
+//!    the client asks for a grant of the directory.
+//! 2. The response brings a copy of the directory's inode into the [`Shadow`](keelfs_fs::Shadow), a small state machine
+//!    in the client. Each further command runs on the shadow, is appended to the [`queue`], and returns at once
+//!    ([`changes`]). Queries about borrowed inodes go to the shadow too ([`reads`]).
+//! 3. A task, the [`sender`], sends the queue in order, and the cluster *confirms* its entries.
+//! 4. Another client lists the directory. Its node *recalls* the delegation, and waits. The sender sends the rest of
+//!    the queue, and then the *return*, which gives all inodes back ([`holder`]).
 //!
 //! | a call | waits for |
 //! |---|---|
@@ -8,7 +20,8 @@
 //! | any other read of contents, or another listing | the queued changes of that inode |
 //! | `sync`, a synchronous command, a query for what only the cluster computes | all queued changes |
 //!
-//! So the cluster has a prefix of the completed changes. [`loss`] says what happens if the rest cannot be sent.
+//! Invariant: the cluster always has a prefix of the changes that have completed in this client. [`loss`] says what
+//! happens if the rest cannot be sent.
 
 mod bursts;
 mod calls;
@@ -25,11 +38,13 @@ mod walk;
 
 pub(crate) use calls::WriteBehindClient;
 pub use calls::{WriteBehind, WriteBehindStatus};
+pub(crate) use changes::CommandCall;
 pub use programs::Programs;
 
 use crate::session::shared::ProxyParts;
 use std::sync::Arc;
 
+/// Begin to write behind for this proxy, and start the sender.
 pub(crate) fn start(shared: Arc<ProxyParts>, options: WriteBehind) -> Arc<WriteBehindClient> {
     let behind = Arc::new(WriteBehindClient::new(shared, options));
     tokio::spawn(sender::run(Arc::downgrade(&behind)));

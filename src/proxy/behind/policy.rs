@@ -1,4 +1,16 @@
-//! When a client asks for inodes, and for which. This decides only the speed.
+//! When a client asks for a grant, and for which inodes. This decides only the speed.
+//!
+//! A grant costs a round of replication, makes other clients wait, and puts the queued changes at risk of a loss. So a
+//! client borrows only if all of this holds:
+//!
+//! * The client is *busy*. Each change earns it some *credit*, a time that runs down during the program's own pauses.
+//!   For example, a logger that writes every 20 ms gains 30 ms with each line, and is soon busy. A logger that writes
+//!   every 200 ms never is.
+//! * Its last few changes in a row, the *streak*, could all have been queued.
+//! * No other client has needed the inodes recently. An inode that was recalled or not granted is *paused* for a while.
+//! * The client is not *suspended*: after a recall, it borrows nothing at all for a moment.
+//!
+//! A recurring [burst](super::bursts) is exempt from the first two conditions.
 
 use super::bursts::Bursts;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -6,35 +18,44 @@ use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A client asks after so many changes in a row that could have been queued. So grants that do not pay add at most a
-/// fifth to its rounds.
+/// A client borrows only after so many changes in a row that could have been queued. So grants that do not pay add at
+/// most a fifth to its rounds of replication.
 const STREAK: u32 = 4;
-/// Queued changes can be lost, so a client borrows only if that saves it much time. Each change earns it a credit, which
-/// runs out while it does not wait for the cluster. So twenty changes a second are too few.
+/// The credit that each change earns. So a client with twenty changes a second, or fewer, never becomes busy.
 const CHANGE_CREDIT: Duration = Duration::from_millis(50);
-/// A sync waits as a change would, so syncing every change earns nothing. Syncing every second change does.
+/// The credit that a sync after a change costs. A sync waits as a synchronous change would, so a program that syncs
+/// every change gains nothing from a grant. A program that syncs every second change does.
 const SYNC_COST: Duration = Duration::from_millis(70);
 /// With this credit a client is busy.
 const BUSY_CREDIT: Duration = Duration::from_millis(160);
 /// A client is idle when it has not been busy for this time. It is also the highest credit.
 pub const IDLE_TIME: Duration = Duration::from_millis(500);
-/// What was refused or recalled is not asked for during this time, which doubles up to the longest.
+/// The first pause of an inode. Each further pause that follows soon is twice as long, up to the longest.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Nothing is asked for so long after a recall: whoever waits may have to recall other clients too.
+/// The shortest suspension after a recall. The client that waits may have to recall other holders too.
 const YIELD_TIME: Duration = Duration::from_millis(100);
+/// The most paused inodes that are remembered.
 const PAUSES_MAX: usize = 16_384;
+/// The most pages of listings that are remembered.
 const PAGES_MAX: usize = 1024;
 
 /// Why a change is synchronous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
+    /// The client is not busy, or its streak is too short.
     Idle,
+    /// The command cannot be queued.
     Command,
+    /// The front end needs the real version of the file, for example because the file is mapped.
     Mapped,
+    /// The command needs the root directory, which is never delegated.
     Root,
+    /// Another client has recently needed the inode, or has recalled the delegation.
     Shared,
+    /// A quota or the disks are nearly full.
     Space,
+    /// The cluster is being upgraded, or a node is stopping.
     Upgrade,
 }
 
@@ -52,40 +73,74 @@ impl Reason {
     }
 }
 
+/// What a client remembers in order to decide about grants.
 #[derive(Default)]
 pub struct Policy {
     pub bursts: Bursts,
+    /// How many changes in a row could have been queued, up to `STREAK`.
     streak: u32,
     credit: Duration,
-    /// The times of the last change, and of the last one that found the client busy, plus the waits since.
+    /// The time of the last change, moved forward by the waits for the cluster since then.
     last_active: Option<Instant>,
+    /// The time of the last change that found the client busy, moved forward in the same way.
     last_busy: Option<Instant>,
     has_changed_since_sync: bool,
-    /// The end and the length of each pause.
-    pauses: HashMap<Ino, (Instant, Duration)>,
-    /// Since when nothing is asked for, how long, and why.
-    stop: Option<(Instant, Duration, Reason)>,
-    /// The latest pages of listings: the time, and the files followed by their directory.
-    pages: VecDeque<(Instant, Vec<Ino>)>,
+    /// The latest pause of each inode, which may have ended.
+    pauses: HashMap<Ino, Pause>,
+    /// The latest suspension, which may have ended.
+    suspension: Option<Suspension>,
+    /// The pages that programs have listed, the newest first.
+    pages: VecDeque<ListedPage>,
+}
+
+/// A time during which one inode is not borrowed.
+struct Pause {
+    end: Instant,
+    length: Duration,
+}
+
+/// A time during which nothing is borrowed.
+struct Suspension {
+    start: Instant,
+    length: Duration,
+    reason: Reason,
+}
+
+/// One page of the listing of a directory.
+struct ListedPage {
+    listed: Instant,
+    /// The entries that are not directories, and at the end the listed directory itself.
+    inodes: Vec<Ino>,
+}
+
+impl ListedPage {
+    fn has_file(&self, ino: Ino) -> bool {
+        let files = &self.inodes[..self.inodes.len() - 1];
+        files.contains(&ino)
+    }
 }
 
 impl Policy {
+    /// Whether the client has no use for a delegation: it has not been busy lately, and expects no burst to pay.
     pub fn is_idle(&self, now: Instant) -> bool {
         self.last_busy.is_none_or(|last| now > last + IDLE_TIME) && self.bursts.expected(now).is_none()
     }
 
-    /// `reason`: why the change was not queued.
+    /// Note a change. `reason` says why it is synchronous; `None`: it was queued.
     pub fn note_change(&mut self, reason: Option<Reason>, now: Instant) {
-        let pause = self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
-        let before = if pause > IDLE_TIME { 0 } else { self.streak };
-        if matches!(reason, None | Some(Reason::Idle)) {
-            self.streak = STREAK.min(before + 1);
-            self.bursts.note_change(pause, now);
+        let gap = self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
+
+        let could_be_queued = matches!(reason, None | Some(Reason::Idle));
+        if could_be_queued {
+            let streak_before = if gap > IDLE_TIME { 0 } else { self.streak };
+            self.streak = STREAK.min(streak_before + 1);
+            self.bursts.note_change(gap, now);
         } else {
             self.streak = 0;
             self.bursts.spoil(now);
         }
-        self.credit = IDLE_TIME.min(self.credit.saturating_sub(pause) + CHANGE_CREDIT);
+
+        self.credit = IDLE_TIME.min(self.credit.saturating_sub(gap) + CHANGE_CREDIT);
         self.has_changed_since_sync = true;
         self.last_active = Some(now);
         if self.credit >= BUSY_CREDIT {
@@ -101,32 +156,45 @@ impl Policy {
         self.has_changed_since_sync = false;
     }
 
-    /// A change or a sync has waited so long for the cluster. That was no pause of its program.
+    /// Note that a call has just waited for the cluster for this time. That was no pause of its program, and so must
+    /// not use up credit.
     pub fn note_waited(&mut self, time: Duration, now: Instant) {
         self.bursts.note_waited(time, now);
-        for last in [&mut self.last_active, &mut self.last_busy].into_iter().flatten() {
-            *last = now.min(*last + time);
-        }
+        let move_forward = |last: Instant| now.min(last + time);
+        self.last_active = self.last_active.map(move_forward);
+        self.last_busy = self.last_busy.map(move_forward);
     }
 
+    /// Note that the delegation has ended.
     pub fn note_return(&mut self, was_recalled: bool, now: Instant) {
-        // Whoever waits can go on only now.
-        if was_recalled && let Some((since, ..)) = &mut self.stop {
-            *since = now;
+        // The client that has recalled the delegation can go on only now, so the suspension starts again.
+        if was_recalled && let Some(suspension) = &mut self.suspension {
+            suspension.start = now;
         }
         self.streak = 0;
     }
 
+    /// Decide whether to ask for a grant of these inodes, which a change needs. `Err` says why the change is
+    /// synchronous instead. If the client is idle, this may begin a burst.
     pub fn may_ask(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
-        match self.stop {
-            Some((since, time, reason)) if now < since + time => Err(reason),
-            _ if inodes.contains(&Ino::ROOT) => Err(Reason::Root),
-            _ if inodes.iter().any(|ino| self.is_paused(*ino, now)) => Err(Reason::Shared),
-            _ if self.streak < STREAK || self.is_idle(now) => self.may_ask_while_idle(inodes, now),
-            _ => Ok(()),
+        if let Some(suspension) = &self.suspension
+            && now < suspension.start + suspension.length
+        {
+            return Err(suspension.reason);
         }
+        if inodes.contains(&Ino::ROOT) {
+            return Err(Reason::Root);
+        }
+        if inodes.iter().any(|ino| self.is_paused(*ino, now)) {
+            return Err(Reason::Shared);
+        }
+        if self.streak < STREAK || self.is_idle(now) {
+            return self.may_ask_while_idle(inodes, now);
+        }
+        Ok(())
     }
 
+    /// An idle client borrows only for a burst that is expected to pay.
     fn may_ask_while_idle(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
         for ino in inodes {
             self.bursts.begin(*ino, now);
@@ -136,47 +204,55 @@ impl Policy {
     }
 
     pub fn is_paused(&self, ino: Ino, now: Instant) -> bool {
-        self.pauses.get(&ino).is_some_and(|(until, _)| now < *until)
+        self.pauses.get(&ino).is_some_and(|pause| now < pause.end)
     }
 
-    /// Returns for how long.
+    /// Do not borrow this inode for a while, because another client uses it. Returns the length of the pause.
     pub fn pause(&mut self, ino: Ino, now: Instant) -> Duration {
         if self.pauses.len() >= PAUSES_MAX {
             self.pauses.clear();
         }
-        let recent = self.pauses.get(&ino).filter(|(until, _)| now < *until + PAUSE_MAX);
-        let time = recent.map_or(PAUSE_MIN, |(_, time)| PAUSE_MAX.min(*time * 2));
-        self.pauses.insert(ino, (now + time, time));
-        time
+        let length = match self.pauses.get(&ino) {
+            Some(previous) if now < previous.end + PAUSE_MAX => PAUSE_MAX.min(previous.length * 2),
+            _ => PAUSE_MIN,
+        };
+        self.pauses.insert(ino, Pause { end: now + length, length });
+        length
     }
 
-    /// `is_above`: the cause is a directory above what was borrowed. Pausing only that would not keep it free.
+    /// Note a recall, and suspend borrowing. `is_above`: the other client needs a directory above the borrowed inodes.
     pub fn note_recall(&mut self, cause: Cause, is_above: bool, now: Instant) {
         self.bursts.spoil(now);
-        self.stop = Some(match cause {
+        let (length, reason) = match cause {
             Cause::Inode(ino) => {
                 let pause = self.pause(ino, now);
-                (now, if is_above { pause } else { YIELD_TIME }, Reason::Shared)
+                // Any grant below that directory would block the directory again. So the suspension lasts as long as
+                // the directory's pause.
+                let length = if is_above { pause } else { YIELD_TIME };
+                (length, Reason::Shared)
             }
-            Cause::View | Cause::Expiry => (now, YIELD_TIME, Reason::Shared),
-            Cause::Space => (now, PAUSE_MIN, Reason::Space),
-            Cause::Upgrade | Cause::Shutdown => (now, 5 * PAUSE_MIN, Reason::Upgrade),
-        });
+            Cause::View | Cause::Expiry => (YIELD_TIME, Reason::Shared),
+            Cause::Space => (PAUSE_MIN, Reason::Space),
+            Cause::Upgrade | Cause::Shutdown => (5 * PAUSE_MIN, Reason::Upgrade),
+        };
+        self.suspension = Some(Suspension { start: now, length, reason });
     }
 
+    /// Remember a page of a listing, for [`Policy::listed_with`].
     pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
-        self.pages.push_front((now, files.map(|found| found.ino).take(QUEUED_ITEMS_MAX).chain([directory]).collect()));
+        let inodes = files.map(|found| found.ino).take(QUEUED_ITEMS_MAX).chain([directory]).collect();
+        self.pages.push_front(ListedPage { listed: now, inodes });
         self.pages.truncate(PAGES_MAX);
     }
 
-    /// The files that were listed with this one, and their directory: `rm -r` and `chown -R` change them next.
-    pub fn beside(&self, ino: Ino, now: Instant) -> &[Ino] {
-        let mut recent = self.pages.iter().take_while(|(listed, ..)| now < *listed + PAUSE_MAX);
-        match recent.find(|(_, page)| page[..page.len() - 1].contains(&ino)) {
-            Some((_, page)) if !page.iter().any(|ino| self.is_paused(*ino, now)) => page,
-            _ => &[],
-        }
+    /// The files that were recently listed together with this file, and their directory: `rm -r` and `chown -R` change
+    /// them next. The list is empty if one of them is paused.
+    pub fn listed_with(&self, ino: Ino, now: Instant) -> &[Ino] {
+        let mut recent = self.pages.iter().take_while(|page| now < page.listed + PAUSE_MAX);
+        let Some(page) = recent.find(|page| page.has_file(ino)) else { return &[] };
+        let is_shared = page.inodes.iter().any(|listed| self.is_paused(*listed, now));
+        if is_shared { &[] } else { &page.inodes }
     }
 }
 
@@ -213,7 +289,8 @@ mod tests {
         assert!(!borrows(1, true, 0), "each line is synced");
     }
 
-    /// After a rest, a program makes so many changes of these inodes. Returns whether it borrows at the first one.
+    /// After an idle time, a program makes so many changes of these inodes. Returns whether it borrows at the first
+    /// one.
     fn visit(policy: &mut Policy, now: &mut Instant, changes: usize, inodes: &[Ino]) -> bool {
         let round = Duration::from_millis(200);
         *now += Duration::from_secs(100);

@@ -3,9 +3,10 @@
 use futures_util::future::BoxFuture;
 use keelfs_fs::Ino;
 
-/// The programs that use a proxy. `thread` is that of the [`Caller`](crate::Caller).
+/// Lets a front end track which of its programs have queued changes, and so would be affected by a loss. In all
+/// methods, `thread` is the thread of the [`Caller`](crate::Caller).
 ///
-/// The queue is locked during each `note_…`, so these must be quick, and must not call the proxy.
+/// The queue is locked during each `note_…`, so these methods must be quick, and must not call the proxy.
 pub trait Programs: Send + Sync {
     /// A change of this thread was queued, and is about to complete.
     fn note_queued(&self, thread: u32);
@@ -13,7 +14,8 @@ pub trait Programs: Send + Sync {
     fn note_durable(&self);
     /// All changes so far are durable, except at most so many of the latest ones.
     fn note_durable_except(&self, _latest: usize) {}
-    /// The changes that are not durable may be lost. Attributes of `borrowed` inodes may become older than they have been.
+    /// The queue was given up, so the changes that are not durable may be lost. They have changed the inodes `changed`.
+    /// The attributes of the `borrowed` inodes may now go back to older values.
     fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]);
     /// The proxy is closed, and its last changes are durable.
     fn note_closed(&self);

@@ -1,7 +1,14 @@
-//! The entries that the cluster has not confirmed yet.
+//! The queue of write-behind: the entries that the cluster has not confirmed yet.
 //!
-//! Entries have consecutive numbers, and are confirmed in that order. One that was sent never changes, because the
-//! cluster recognizes a repetition by the number alone.
+//! An entry is a grant, the return, or a list of changes, and becomes one log entry. A request carries one or more
+//! entries, a [`Batch`]. For example, a program creates a file, writes to it twice, and then writes to a second file.
+//! The first three changes share an entry, and the two writes even become one if they are adjacent. The last write
+//! begins a new entry, because a version is a log index, and so one entry can give a new version to only one file.
+//!
+//! Invariants:
+//!
+//! * Entries have consecutive numbers, and are confirmed in that order.
+//! * An entry that was sent never changes, because the cluster recognizes a repetition by the number alone.
 
 use crate::client::changes::Touch;
 use bytes::Bytes;
@@ -14,59 +21,74 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The most that one request has: entries, and bytes of encoded commands. It has as much data as one entry.
+/// The most entries in one request.
 const BATCH_ENTRIES_MAX: usize = 256;
+/// The most bytes of encoded commands in one entry, and in one request. For data, both have the limit `BODY_BYTES_MAX`.
 const HEADER_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4 * 3;
-/// What a change takes beside its command.
+/// The bytes that an encoded change needs in addition to its command.
 const CHANGE_BYTES: usize = 64;
-/// The cluster is taken to accept at least so many bytes a second.
+/// The cluster is assumed to accept at least so many bytes a second.
 const RATE_MIN: usize = 256 << 10;
-/// Below this rate the link is the limit, and requests in flight would only delay each other.
+/// Below this rate the link is the limit, and several requests in flight would only delay each other.
 const STREAM_RATE_MIN: usize = 4 << 20;
-/// A request that takes less says nothing against a higher rate, because it may just have been small.
+/// Only a request that takes this long can lower the estimated rate. A quicker one may just have been small.
 const SLOW_TIME: Duration = Duration::from_millis(200);
 
+/// The unsent entries, and a summary of all unconfirmed ones. The sender keeps the entries that are in flight.
 #[derive(Default)]
 pub struct Queue {
     unsent: VecDeque<(Queued, Payload)>,
-    /// The numbers of the last entry, of the last one with changes, and of the last confirmed one.
+    /// The number of the last entry.
     last: u64,
+    /// The number of the last entry with changes.
     pub last_change: u64,
+    /// The number of the last confirmed entry.
     pub confirmed: u64,
-    /// The last unconfirmed entry that changes each inode.
+    /// For each inode with unconfirmed changes: the number of the last entry that changes it.
     changed: HashMap<Ino, u64>,
-    /// What the unconfirmed changes alter of contents, each with its entry, oldest first.
-    altered: VecDeque<(u64, Altered)>,
-    /// The file that gets a new version from the last entry.
-    file: Option<Ino>,
+    /// The bytes that unconfirmed changes alter, each range with the number of its entry, the oldest first.
+    altered: VecDeque<(u64, AlteredBytes)>,
+    /// The file that gets a new version from the last entry, if any.
+    versioned_file: Option<Ino>,
+    /// The number of unconfirmed changes.
     pub changes: usize,
+    /// The bytes of the unconfirmed changes, with their data.
     pub bytes: usize,
     /// How many bytes the cluster has lately accepted in a second.
     rate: usize,
 }
 
-/// The file that may get a new version from a change, and the bytes that may differ then.
-pub struct Altered {
+/// The file that may get a new version from a change, and the bytes that the change may alter.
+pub struct AlteredBytes {
     file: Ino,
     bytes: Range<u64>,
 }
 
-impl Altered {
-    /// `reply`: what the shadow has replied to the command.
-    pub fn new(file: Ino, command: &Command, reply: &Reply) -> Altered {
+impl AlteredBytes {
+    /// `reply` is the shadow's reply to the command. Any command but a write or an append may alter the whole file.
+    pub fn new(file: Ino, command: &Command, reply: &Reply) -> AlteredBytes {
         let bytes = match (command, reply) {
             (Command::Write { offset, length, .. }, _) => *offset..offset + u64::from(*length),
             (Command::Append { length, .. }, Reply::Attributes(after)) => after.size - u64::from(*length)..after.size,
             _ => 0..u64::MAX,
         };
-        Altered { file, bytes }
+        AlteredBytes { file, bytes }
     }
 }
 
-/// What belongs to one entry, or to those of one request.
+/// The entries of one request.
+#[derive(Default)]
+pub struct Batch {
+    pub entries: Vec<Queued>,
+    pub payload: Payload,
+}
+
+/// The data and the sizes of the changes in one entry, or in one request.
 #[derive(Default)]
 pub struct Payload {
+    /// The data of each change.
     pub bodies: Vec<Bytes>,
+    /// What the changes touch. The cache treats that as outdated until they are confirmed.
     pub touched: Vec<Touch>,
     changes: usize,
     body_bytes: usize,
@@ -86,12 +108,14 @@ impl Payload {
         self.header_bytes += more.header_bytes;
     }
 
-    fn fits(&self, more: &Payload) -> bool {
+    /// Whether this payload stays within the limits of an entry or a request if `more` is added.
+    fn has_room_for(&self, more: &Payload) -> bool {
         self.body_bytes + more.body_bytes <= BODY_BYTES_MAX && self.header_bytes + more.header_bytes <= HEADER_BYTES_MAX
     }
 }
 
 impl Queue {
+    /// Whether all entries are confirmed.
     pub fn is_empty(&self) -> bool {
         self.confirmed == self.last
     }
@@ -100,30 +124,41 @@ impl Queue {
         !self.unsent.is_empty()
     }
 
-    /// The queue holds what can be sent in about a second. So on a slow network too, a recall is answered in time.
+    /// Whether another change may be queued. The queue holds only what can be sent in about a second, so that a recall
+    /// is answered in time even on a slow network.
     pub fn has_space(&self) -> bool {
+        // The next change may be as large as a whole command with its body.
         let bytes_max = self.rate.clamp(RATE_MIN, QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX);
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
     }
 
-    /// Whether the link is fast, and the next request has the data of a large file, but no grant or return.
+    /// Whether it pays to send the next request while others are in flight: the link is fast, and the unsent entries
+    /// have the data of a large file, but no grant or return.
     pub fn has_stream(&self) -> bool {
-        self.rate >= STREAM_RATE_MIN
-            && self.unsent.front().is_some_and(|(_, payload)| payload.body_bytes >= BODY_BYTES_MAX / 2)
-            && self.unsent.iter().all(|(entry, _)| matches!(entry.step, QueuedStep::Changes(_)))
-            && self.unsent.iter().map(|(_, payload)| payload.body_bytes).sum::<usize>() >= BODY_BYTES_MAX
+        let is_link_fast = self.rate >= STREAM_RATE_MIN;
+        let is_next_large = self.unsent.front().is_some_and(|(_, payload)| payload.body_bytes >= BODY_BYTES_MAX / 2);
+        if !is_link_fast || !is_next_large {
+            return false;
+        }
+        let has_only_changes = self.unsent.iter().all(|(entry, _)| matches!(entry.step, QueuedStep::Changes(_)));
+        has_only_changes && self.unsent_body_bytes() >= BODY_BYTES_MAX
     }
 
-    /// Whether more than locks and closes is unconfirmed.
+    fn unsent_body_bytes(&self) -> usize {
+        self.unsent.iter().map(|(_, payload)| payload.body_bytes).sum()
+    }
+
+    /// Whether an unconfirmed change modifies the tree. Locks and closes do not count.
     pub fn changes_files(&self) -> bool {
         !self.changed.is_empty()
     }
 
+    /// The inodes with unconfirmed changes.
     pub fn changed_inodes(&self) -> Vec<Ino> {
         self.changed.keys().copied().collect()
     }
 
-    /// The entry for which a read of this inode must wait.
+    /// The number of the last unconfirmed entry that changes this inode; 0: there is none.
     pub fn last_of(&self, ino: Ino) -> u64 {
         self.changed.get(&ino).copied().unwrap_or(0)
     }
@@ -132,69 +167,91 @@ impl Queue {
     pub fn alters(&self, range: FileRange) -> bool {
         let end = if bugs::is_enabled(Bug::ReadPassesWrite) { range.offset + 1 } else { range.end() };
         let mut of_file = self.altered.iter().filter(|(_, altered)| altered.file == range.ino);
-        of_file.any(|(_, Altered { bytes, .. })| bytes.start < end && range.offset < bytes.end)
+        of_file.any(|(_, AlteredBytes { bytes, .. })| bytes.start < end && range.offset < bytes.end)
     }
 
+    /// Append a new entry.
     pub fn push(&mut self, step: QueuedStep) {
         self.last += 1;
-        self.file = None;
+        self.versioned_file = None;
         self.unsent.push_back((Queued { number: self.last, step }, Payload::default()));
     }
 
-    pub fn push_change(&mut self, change: Change, body: Bytes, altered: Option<Altered>, touched: Vec<Touch>) {
+    /// Append a change to the last entry, or to a new entry if the last one cannot take it.
+    pub fn push_change(&mut self, change: Change, body: Bytes, altered: Option<AlteredBytes>, touched: Vec<Touch>) {
         let file = altered.as_ref().map(|altered| altered.file);
         let header_bytes = CHANGE_BYTES + codec::encode("change", &change.command).map_or(0, |encoded| encoded.len());
         let more = Payload { body_bytes: body.len(), bodies: vec![body], touched, changes: 1, header_bytes };
-        let continues = self.unsent.back().is_some_and(|(entry, payload)| {
-            matches!(&entry.step, QueuedStep::Changes(changes) if changes.len() < QUEUED_ITEMS_MAX)
-                && payload.fits(&more)
-                && self.file.zip(file).is_none_or(|(one, other)| one == other)
-        });
-        if !continues {
+        if !self.last_entry_can_take(&more, file) {
             self.push(QueuedStep::Changes(Vec::new()));
         }
-        let inodes = more.touched.iter().map(Touch::object).map(|(Object::Inode(ino) | Object::Name(ino, _))| ino);
-        self.changed.extend(inodes.chain(file).chain(change.made).map(|ino| (ino, self.last)));
-        self.altered.extend(altered.map(|altered| (self.last, altered)));
+
+        // Record which reads must wait for this entry. The change of a name counts as a change of its directory.
+        let touched_inodes = more.touched.iter().map(|touch| match touch.object() {
+            Object::Inode(ino) | Object::Name(ino, _) => ino,
+        });
+        for ino in touched_inodes.chain(file).chain(change.made) {
+            self.changed.insert(ino, self.last);
+        }
+        if let Some(altered) = altered {
+            self.altered.push_back((self.last, altered));
+        }
         self.last_change = self.last;
-        self.file = self.file.or(file);
+        self.versioned_file = self.versioned_file.or(file);
         self.changes += 1;
         self.bytes += more.bytes();
+
         if let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back_mut() {
             payload.add(more);
-            let is_joined = match changes.last_mut() {
-                Some(last) => join(last, &change),
+            let is_merged = match changes.last_mut() {
+                Some(last) => merge_writes(last, &change),
                 None => false,
             };
-            if !is_joined {
+            if !is_merged {
                 changes.push(change);
             }
         }
     }
 
-    /// The entries of the next request.
-    pub fn take(&mut self) -> (Vec<Queued>, Payload) {
-        let (mut entries, mut all) = (Vec::new(), Payload::default());
-        while entries.len() < BATCH_ENTRIES_MAX
-            && let Some((entry, payload)) = self.unsent.pop_front_if(|(_, payload)| all.fits(payload))
-        {
-            entries.push(entry);
-            all.add(payload);
-        }
-        (entries, all)
+    /// Whether the last entry is unsent, and can take a change with this payload that gives `file` a new version.
+    fn last_entry_can_take(&self, more: &Payload, file: Option<Ino>) -> bool {
+        let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back() else {
+            return false;
+        };
+        let has_room = changes.len() < QUEUED_ITEMS_MAX && payload.has_room_for(more);
+        let versions_second_file = matches!((self.versioned_file, file), (Some(first), Some(next)) if first != next);
+        has_room && !versions_second_file
     }
 
+    /// Take as many unsent entries as fit into one request.
+    pub fn take(&mut self) -> Batch {
+        let mut batch = Batch::default();
+        while batch.entries.len() < BATCH_ENTRIES_MAX {
+            let next = self.unsent.pop_front_if(|(_, payload)| batch.payload.has_room_for(payload));
+            let Some((entry, payload)) = next else { break };
+            batch.entries.push(entry);
+            batch.payload.add(payload);
+        }
+        batch
+    }
+
+    /// Record that the cluster has confirmed the entries up to the number `through`. `payload` is that of their
+    /// request, which `took` this long.
     pub fn confirm(&mut self, through: u64, payload: &Payload, took: Duration) {
         let rate = payload.bytes() * 1000 / (took.as_millis() as usize + 1);
         self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
+
         self.confirmed = through;
         self.changed.retain(|_, number| *number > through);
-        while self.altered.pop_front_if(|(number, _)| *number <= through).is_some() {}
+        while self.altered.front().is_some_and(|(number, _)| *number <= through) {
+            self.altered.pop_front();
+        }
         self.changes -= payload.changes;
         self.bytes -= payload.bytes();
     }
 
-    /// Returns what the unsent entries have touched.
+    /// Give up all entries. They count as confirmed, so that nobody waits for them any more. Returns what the unsent
+    /// entries have touched.
     pub fn clear(&mut self) -> Vec<Touch> {
         let touched = self.unsent.drain(..).flat_map(|(_, payload)| payload.touched).collect();
         *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
@@ -202,18 +259,20 @@ impl Queue {
     }
 }
 
-/// Make one write of two that follow each other. Each extent takes memory on all nodes.
-fn join(last: &mut Change, next: &Change) -> bool {
+/// Extend the write `last` by the write `next`, if that continues it. Returns whether it did. Each write makes an
+/// extent, and each extent takes memory on all nodes.
+fn merge_writes(last: &mut Change, next: &Change) -> bool {
+    if last.credentials != next.credentials || next.command.body_length() == 0 {
+        return false;
+    }
     match (&mut last.command, &next.command) {
-        _ if last.credentials != next.credentials || next.command.body_length() == 0 => return false,
-        (Command::Append { ino, length }, Command::Append { ino: same, length: more }) if ino == same => {
+        (Command::Append { ino, length }, Command::Append { ino: next_ino, length: more }) if ino == next_ino => {
             *length += more
         }
-        (Command::Write { ino, offset, length }, Command::Write { ino: same, offset: end, length: more })
-            if ino == same && *offset + u64::from(*length) == *end =>
-        {
-            *length += more
-        }
+        (
+            Command::Write { ino, offset, length },
+            Command::Write { ino: next_ino, offset: next_offset, length: more },
+        ) if ino == next_ino && *offset + u64::from(*length) == *next_offset => *length += more,
         _ => return false,
     }
     last.time = next.time;
@@ -235,7 +294,7 @@ mod tests {
             }
             let queued = queue.changes;
             while queue.has_unsent() {
-                let (entries, payload) = queue.take();
+                let Batch { entries, payload } = queue.take();
                 queue.confirm(entries[0].number, &payload, Duration::from_millis(ms_for_each));
             }
             queued

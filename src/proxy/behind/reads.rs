@@ -1,7 +1,15 @@
 //! How a client reads its own queued changes.
 //!
-//! The shadow answers what it can, but only while its delegation is usable: afterwards, others may have changed the
-//! inodes. Any other query goes to the cluster, once that has the queued changes on which the answer depends.
+//! The cluster lacks the queued changes, but a program must see them. For example, a program has appended to a borrowed
+//! file. `stat` gets the new size from the shadow at once. The shadow has no contents, so a `read` of the new bytes
+//! first waits until the cluster has confirmed the append.
+//!
+//! The shadow answers what it can, but only while its delegation is usable: afterwards, other clients may have changed
+//! the inodes. Any other query goes to the cluster, once the cluster has the queued changes on which the answer
+//! depends.
+//!
+//! The shadow does not know all names of a borrowed directory. So when the cluster says that a name does not exist
+//! there, the shadow remembers that, and can then create the name without another lookup.
 
 use super::calls::{PendingAnswer, WriteBehindClient};
 use super::holder::Holder;
@@ -12,39 +20,45 @@ use std::time::Instant;
 
 /// Who answers a query.
 enum Source {
+    /// The shadow, with this answer.
     Shadow(Result<Answer, Refusal>),
-    /// With the delegation that holds the directory of a lookup.
     Cluster {
+        /// For a lookup in a borrowed directory: the id of the delegation.
         parent_held_in: Option<LogIndex>,
     },
 }
 
 impl WriteBehindClient {
-    /// The answer of the shadow, or else the `kept` one.
-    pub fn known(
+    /// The answer of the shadow, or else that of the cache. `None`: the query would have to wait.
+    pub fn answer_from_memory(
         &self,
         query: &Query,
-        kept: impl FnOnce() -> Option<Result<Answer, Refusal>>,
+        from_cache: impl FnOnce() -> Option<Result<Answer, Refusal>>,
     ) -> Option<Result<Answer, Refusal>> {
         let mut holder = self.holder.lock();
         if let Source::Shadow(answer) = source(&holder, query)? {
             return Some(answer);
         }
-        let answer = kept()?;
-        note_answer(&mut holder, query, answer.as_ref(), true);
+        let answer = from_cache()?;
+        // The holder has been locked all the time.
+        let is_same_delegation = true;
+        note_answer(&mut holder, query, answer.as_ref(), is_same_delegation);
         Some(answer)
     }
 
+    /// Block invalidations, so that the attributes of this inode can be passed on to the kernel. If the inode is
+    /// borrowed, the guard has its attributes from the shadow. `None`: the kernel must not cache the attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
         let holder = self.holder.lock();
-        let mut held = self.shared.cache.get()?.hold();
+        let mut guard = self.shared.cache.get()?.hold();
         if let Source::Shadow(answer) = source(&holder, &Query::Attributes { ino })? {
             let Ok(Answer::Attributes(attributes)) = answer else { return None };
-            held.borrowed = Some((attributes, holder.delegation.as_ref()?.usable_time()));
+            guard.borrowed = Some((attributes, holder.delegation.as_ref()?.usable_time()));
         }
-        Some(held)
+        Some(guard)
     }
 
+    /// Run a query whose answer reflects the queued changes. `cluster` runs a query without regard to them.
     pub async fn query<'a>(
         &self,
         query: Query,
@@ -52,7 +66,8 @@ impl WriteBehindClient {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match (self.query_once(&query, &cluster, deadline).await?, &query) {
-            // The number is right, because no queue moves a directory.
+            // The attributes of the parent may lack queued changes, so ask for them again. Its inode number is right,
+            // because the move of a directory is never queued.
             (Answer::Attributes(parent), Query::Parent { .. }) => {
                 self.query_once(&Query::Attributes { ino: parent.ino }, &cluster, deadline).await
             }
@@ -66,36 +81,40 @@ impl WriteBehindClient {
         cluster: &impl Fn(Query) -> PendingAnswer<'a>,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        let held_before = match self.until(deadline, |holder| source(holder, query)).await? {
+        let delegation_before = match self.wait_for(deadline, |holder| source(holder, query)).await? {
             Source::Shadow(answer) => return Ok(answer?),
             Source::Cluster { parent_held_in } => parent_held_in,
         };
-        let entry = awaited(&self.holder.lock(), query);
-        self.confirmed(entry, deadline).await?;
+
+        let entry = entry_needed_by(&self.holder.lock(), query);
+        self.wait_confirmed(entry, deadline).await?;
         let answer = cluster(query.clone()).await;
+
         let mut holder = self.holder.lock();
-        let is_same_grant = delegation_of_parent(&holder, query) == held_before;
+        let is_same_delegation = delegation_of_parent(&holder, query) == delegation_before;
         match &answer {
-            Ok(answer) => note_answer(&mut holder, query, Ok(answer), is_same_grant),
-            Err(Failure::Refused(refusal)) => note_answer(&mut holder, query, Err(refusal), is_same_grant),
+            Ok(answer) => note_answer(&mut holder, query, Ok(answer), is_same_delegation),
+            Err(Failure::Refused(refusal)) => note_answer(&mut holder, query, Err(refusal), is_same_delegation),
             Err(_) => {}
         }
         answer
     }
 
-    /// Whether the file has queued changes, but none that alters these bytes. A change that is queued later is concurrent
-    /// with the read.
+    /// Whether a read may go ahead although its file has queued changes, because none of them alters these bytes. A
+    /// change that is queued later is concurrent with the read, and so need not be visible.
     pub fn may_pass_queue(&self, range: FileRange) -> bool {
         let queue = &self.holder.lock().queue;
-        // An empty read overlaps nothing, not even the creation of its file. A read in several responses would begin
-        // again whenever an entry arrives.
+        // An empty read must wait: it overlaps no change, not even the creation of its file. So must a read that takes
+        // several responses: it would begin again whenever the cluster applies an entry for the file.
         let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
-        has_usual_length && queue.last_of(range.ino) > 0 && !queue.alters(range)
+        let has_queued_changes = queue.last_of(range.ino) > 0;
+        has_usual_length && has_queued_changes && !queue.alters(range)
     }
 
+    /// Wait until the cluster has the queued changes of this inode.
     pub async fn before_read(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
         let entry = self.holder.lock().queue.last_of(ino);
-        self.confirmed(entry, deadline).await
+        self.wait_confirmed(entry, deadline).await
     }
 
     pub fn note_seen(&self, inode: &Attributes) {
@@ -110,7 +129,8 @@ impl WriteBehindClient {
     }
 }
 
-/// `None`: the shadow has the answer, but its delegation must be returned first.
+/// Who answers this query. `None`: the shadow has the answer, but is no longer usable. The query must wait for the
+/// return, and then goes to the cluster.
 fn source(holder: &Holder, query: &Query) -> Option<Source> {
     if let Some(delegation) = &holder.delegation
         && let Some(answer) = delegation.shadow.answer(query)
@@ -120,17 +140,19 @@ fn source(holder: &Holder, query: &Query) -> Option<Source> {
     Some(Source::Cluster { parent_held_in: delegation_of_parent(holder, query) })
 }
 
+/// For a lookup: the id of the usable delegation that holds its directory, if any.
 fn delegation_of_parent(holder: &Holder, query: &Query) -> Option<LogIndex> {
     let Query::Lookup { parent, .. } = query else { return None };
     holder.usable_for(*parent)
 }
 
-/// The entry that the cluster needs for a query that the shadow cannot answer.
-fn awaited(holder: &Holder, query: &Query) -> u64 {
+/// The number of the queued entry that the cluster must have before it answers this query; 0: none. The shadow has no
+/// answer to the query.
+fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
     match query {
         Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => holder.queue.last_of(*ino),
         Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => 0,
-        // These are about an inode that the shadow lacks, and so has not changed.
+        // The shadow answers these queries for its own inodes. So this one is about an inode without queued changes.
         Query::Lookup { .. }
         | Query::Attributes { .. }
         | Query::ReadLink { .. }
@@ -138,17 +160,21 @@ fn awaited(holder: &Holder, query: &Query) -> u64 {
         | Query::Seek { .. }
         | Query::EmptyBlock { .. }
         | Query::TestLock { .. } => 0,
-        // All changes are enough for any query.
+        // Any other answer may depend on any change.
         _ => holder.queue.last_change,
     }
 }
 
-/// `is_same_grant`: if the directory of a lookup is held now, it was so when the lookup began.
-fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_grant: bool) {
+/// Learn from an answer of the cluster: which times the program has seen, or that a name in a borrowed directory is
+/// free.
+///
+/// `is_same_delegation`: if the directory of a lookup is borrowed now, it has been borrowed since the lookup began.
+/// Otherwise another client may have created the name in between.
+fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_delegation: bool) {
     match (query, answer) {
         (_, Ok(Answer::Attributes(found))) => holder.note_seen(found),
         (Query::Lookup { parent, name }, Err(Refusal::NoSuchName))
-            if is_same_grant && holder.usable_for(*parent).is_some() =>
+            if is_same_delegation && holder.usable_for(*parent).is_some() =>
         {
             if let Some(delegation) = &mut holder.delegation {
                 delegation.shadow.note_free(*parent, name);

@@ -1,12 +1,20 @@
-//! The task that sends the queue, until the cluster has it or the session has ended. It never waits for a synchronous
-//! command, so holders cannot deadlock.
+//! The sender: the task that sends the queue, until the cluster has it or the session has ended.
 //!
-//! It sends one request at a time, except for the data of large files: with several requests in flight, the network and
-//! the disks work at the same time. The cluster refuses an entry that has overtaken an earlier one.
+//! The sender gathers changes for a moment, unless somebody waits for them. Then it sends the next entries in a `Flush`
+//! request, and passes the receipt to the [holder](super::holder). If it holds a delegation but has nothing to send, it
+//! asks its node whether the delegation was recalled, because a node cannot call a client.
+//!
+//! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
+//! the network and the disks work at the same time. For example, the requests 1 to 4 are in flight, and request 2 is
+//! lost. The cluster refuses 3 and 4, because their entries have overtaken earlier ones. The sender then repeats 2, 3
+//! and 4, one after the other.
+//!
+//! The sender never waits for a synchronous command. Such a command may be waiting for another holder, so two holders
+//! could otherwise deadlock.
 
 use super::calls::WriteBehindClient;
 use super::holder::SendTime;
-use super::queue::Payload;
+use super::queue::{Batch, Payload, Queue};
 use crate::session::Session;
 use crate::session::current::SessionState;
 use bytes::Bytes;
@@ -15,7 +23,7 @@ use futures_util::stream::FuturesOrdered;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_base::timing::{FLUSH_TRY_TIME, TRY_TIME};
 use keelfs_base::uptime::since_boot;
-use keelfs_fs::{Cause, Queued, QueuedStep, Receipt, Refusal};
+use keelfs_fs::{Cause, Queued, QueuedStep, Receipt, Refusal, SessionId};
 use keelfs_protocol::{Failure, Flush};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,42 +32,52 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long changes are gathered if nobody waits for them. Without any, the node is asked so often for a recall.
+/// How long changes are gathered if nobody waits for them. Without changes, this is how often the node is asked for a
+/// recall.
 const GATHER_TIME: Duration = Duration::from_millis(20);
-/// How often an idle task checks whether its proxy still exists.
+/// How often an idle sender checks whether its proxy still exists.
 const IDLE_TIME: Duration = Duration::from_secs(5);
-/// The slowest link that is waited for. A try ends earlier if its node falls silent, or loses the leader.
+/// A try gets enough time to send its data at this rate. It ends earlier if its node falls silent, or loses the leader.
 const BYTES_PER_SECOND_MIN: usize = 16 << 10;
 /// The most requests in flight.
-const FLIGHTS_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 4;
+
+/// The cluster's final answer to a request. After a refusal, the queue cannot continue.
+type FlushResult = Result<Receipt, Refusal>;
 
 /// A request that the cluster has not confirmed yet.
 struct PendingFlush {
     flush: Flush,
+    /// The concatenated data of the entries.
     body: Bytes,
     payload: Payload,
     sent: SendTime,
 }
 
 impl PendingFlush {
-    fn new(session: &Session, (entries, payload): (Vec<Queued>, Payload)) -> PendingFlush {
+    fn new(session: &Session, Batch { entries, payload }: Batch) -> PendingFlush {
         let body = match &payload.bodies[..] {
             [only] => only.clone(),
             several => several.concat().into(),
         };
         let sent = SendTime { at: Instant::now(), since_boot: since_boot() };
-        PendingFlush { flush: request(session, entries), body, payload, sent }
+        PendingFlush { flush: flush_request(session, entries), body, payload, sent }
     }
 }
 
+/// Run the sender until the proxy is closed or dropped.
 pub async fn run(behind: Weak<WriteBehindClient>) {
+    // The session of the delegation. A queue is never sent in another session, so this changes only between
+    // delegations.
     let mut session = None;
     while let Some(behind) = behind.upgrade().filter(|behind| !behind.is_closed()) {
         let is_idle = || behind.holder.lock().is_idle();
-        let _ = timeout(if is_idle() { IDLE_TIME } else { GATHER_TIME }, behind.urgent.notified()).await;
+        let pause = if is_idle() { IDLE_TIME } else { GATHER_TIME };
+        let _ = timeout(pause, behind.urgent.notified()).await;
         if is_idle() {
             continue;
         }
+
         if behind.holder.lock().delegation.is_none() {
             session = behind.session_for_grant().await;
         }
@@ -70,7 +88,8 @@ pub async fn run(behind: Weak<WriteBehindClient>) {
     }
 }
 
-fn request(session: &Session, entries: Vec<Queued>) -> Flush {
+/// The request for these entries. Each try sets its own `wait_ms`.
+fn flush_request(session: &Session, entries: Vec<Queued>) -> Flush {
     Flush { session: session.id, first_outstanding: session.first_outstanding(), entries, wait_ms: 0 }
 }
 
@@ -79,42 +98,56 @@ impl WriteBehindClient {
         matches!(self.shared.current.state(), SessionState::Closed)
     }
 
-    /// The live session, if all nodes know delegations. That is asked first, because an entry cannot be taken back.
+    /// The session in which to ask for a new delegation. `None`: no session can be opened, or the cluster may not
+    /// support delegations.
     async fn session_for_grant(&self) -> Option<Arc<Session>> {
         let session = self.shared.current.session(Instant::now() + FLUSH_TRY_TIME).await.ok()?;
-        if self.shared.client.holder_session().0 == 0
-            && let Err(failure) = self.ask_node(&session).await
-        {
-            if failure == Failure::Refused(Refusal::Unsupported) {
-                self.warnings.warn("upgrade", "write-behind has no effect until all nodes run this release");
+
+        // A queued entry cannot be taken back. So before the very first grant, an empty request tests whether all nodes
+        // know delegations.
+        let is_first_grant = self.shared.client.holder_session() == SessionId(0);
+        if is_first_grant {
+            let tested = self.ask_about_delegation(&session).await;
+            if let Err(failure) = tested {
+                if failure == Failure::Refused(Refusal::Unsupported) {
+                    self.warnings.warn("upgrade", "write-behind has no effect until all nodes run this release");
+                }
+                // This makes the commands synchronous for a while.
+                self.holder.lock().recall(Cause::Upgrade, Instant::now());
+                return None;
             }
-            self.holder.lock().recall(Cause::Upgrade, Instant::now());
-            return None;
         }
+
         self.shared.client.holder_session.store(session.id.0, SeqCst);
         Some(session)
     }
 
-    async fn ask_node(&self, session: &Session) -> Result<Receipt, Failure> {
-        self.shared.client.flush(&request(session, Vec::new()), &Bytes::new(), Instant::now() + FLUSH_TRY_TIME).await
+    /// Send a request without entries, which the node answers from its own state.
+    async fn ask_about_delegation(&self, session: &Session) -> Result<Receipt, Failure> {
+        let request = flush_request(session, Vec::new());
+        self.shared.client.flush(&request, &Bytes::new(), Instant::now() + FLUSH_TRY_TIME).await
     }
 
+    /// Send the next request, and any that can be streamed behind it. Returns when they all have their final answers.
     async fn send_next(&self, session: &Session) {
-        let next = self.holder.lock().next_request(self.options.lifetime, Instant::now());
-        let first = PendingFlush::new(session, next);
+        let batch = self.holder.lock().next_request(self.options.lifetime, Instant::now());
+        let first = PendingFlush::new(session, batch);
         if first.flush.entries.is_empty() {
-            return self.poll(session).await;
+            return self.poll_for_recall(session).await;
         }
         if first.flush.entries.iter().any(|entry| entry.step == QueuedStep::Return) {
             self.before_return();
         }
-        for flight in self.stream(session, first).await {
-            let delivered = self.repeat(&flight).await;
-            self.finish(session, flight, delivered);
+
+        let unconfirmed = self.stream(session, first).await;
+        for request in unconfirmed {
+            let result = self.repeat(&request).await;
+            self.finish(session, request, result);
         }
     }
 
-    /// After the return, another client can change an inode with a command that touches only its name.
+    /// Make the front end drop what the shadow has answered. Those answers depend only on the numbers of their inodes.
+    /// But after the return, another client can change an inode with a command that touches only its name.
     fn before_return(&self) {
         let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
         if let Some(cache) = self.shared.cache.get() {
@@ -122,55 +155,55 @@ impl WriteBehindClient {
         }
     }
 
-    /// Send this request, and further ones while the queue has enough data. This ends at the first request that must be
-    /// repeated. Returns that one, and those after it.
+    /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
+    /// try that fails, and returns that request and the later ones, which must all be repeated.
     async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // A receipt describes the state after all entries that have arrived. So a grant or a return travels alone.
+        // A receipt describes the state after all entries that have arrived, even those of later requests. So a request
+        // with a grant or the return travels alone.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
-        let mut flights = VecDeque::from([first]);
-        while !flights.is_empty() {
-            while has_only_changes && flights.len() < FLIGHTS_MAX {
-                let Some(next) = self.holder.lock().further_request(Instant::now()) else { break };
-                let flight = PendingFlush::new(session, next);
-                tries.push_back(self.try_to_deliver(&flight, FLUSH_TRY_TIME));
-                flights.push_back(flight);
+        let mut in_flight = VecDeque::from([first]);
+        while !in_flight.is_empty() {
+            while has_only_changes && in_flight.len() < IN_FLIGHT_MAX {
+                let Some(batch) = self.holder.lock().further_request(Instant::now()) else { break };
+                let request = PendingFlush::new(session, batch);
+                tries.push_back(self.try_to_deliver(&request, FLUSH_TRY_TIME));
+                in_flight.push_back(request);
             }
+
+            // Wait for the oldest try, or for enough data for another request.
             let tried = tokio::select! {
                 biased;
                 tried = tries.next() => tried.flatten(),
                 () = self.filled.notified() => continue,
             };
-            let Some(delivered) = tried else { break };
-            if let Some(oldest) = flights.pop_front() {
-                self.finish(session, oldest, delivered);
+            let Some(result) = tried else { break };
+            if let Some(oldest) = in_flight.pop_front() {
+                self.finish(session, oldest, result);
             }
         }
-        flights
+        in_flight
     }
 
-    /// Take the result of the oldest request.
-    fn finish(&self, session: &Session, flight: PendingFlush, delivered: Result<Receipt, Refusal>) {
-        let PendingFlush { flush, payload, sent, .. } = flight;
+    /// Take the final answer to the oldest request in flight, and wake the calls that wait.
+    fn finish(&self, session: &Session, request: PendingFlush, result: FlushResult) {
+        let PendingFlush { flush, payload, sent, .. } = request;
         let last = flush.entries.last().map_or(0, |entry| entry.number);
         let received = Instant::now();
         let mut holder = self.holder.lock();
-        match delivered {
-            // The queue was given up: by closing, or after the refusal of an earlier request.
-            _ if holder.queue.confirmed >= last => {}
+
+        // The queue may have been given up meanwhile: by closing, or after the refusal of an earlier request.
+        let was_given_up = holder.queue.confirmed >= last;
+        match result {
+            _ if was_given_up => {}
             Ok(receipt) => {
                 holder.queue.confirm(last, &payload, received - sent.at);
                 holder.confirm(session.id, &flush.entries, receipt, sent, received);
-                match self.programs.get() {
-                    Some(programs) if holder.queue.changes_files() => {
-                        programs.note_durable_except(holder.queue.changes)
-                    }
-                    Some(programs) => programs.note_durable(),
-                    None => {}
-                }
+                self.report_durable(&holder.queue);
             }
             Err(refusal) => {
-                // After a defect the session lives, but it can queue nothing, and may lack locks that programs count on.
+                // After a defect, the session still lives in the cluster. The client abandons it anyway: it can queue
+                // nothing more, and may lack locks that programs count on.
                 self.shared.current.ended(session, self.shared.opens.lock().len());
                 let why = match refusal {
                     Refusal::SessionEnded => "the cluster has not heard from this mount in time",
@@ -182,15 +215,27 @@ impl WriteBehindClient {
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(payload.touched);
         }
-        if holder.queue.bytes >= BODY_BYTES_MAX
-            || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable())
-        {
+
+        // Skip the next pause if a full request or the return is waiting.
+        let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
+        if has_full_request || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable()) {
             self.urgent.notify_one();
         }
         self.progress.notify_waiters();
     }
 
-    async fn repeat(&self, flight: &PendingFlush) -> Result<Receipt, Refusal> {
+    /// Tell the front end which changes can no longer be lost.
+    fn report_durable(&self, queue: &Queue) {
+        let Some(programs) = self.programs.get() else { return };
+        if queue.changes_files() {
+            programs.note_durable_except(queue.changes);
+        } else {
+            programs.note_durable();
+        }
+    }
+
+    /// Repeat a request until it has a final answer. The tries get more and more time.
+    async fn repeat(&self, request: &PendingFlush) -> FlushResult {
         if let Some(delegation) = &mut self.holder.lock().delegation {
             delegation.may_stream = false;
         }
@@ -198,21 +243,23 @@ impl WriteBehindClient {
         loop {
             sleep(GATHER_TIME).await;
             time = TRY_TIME.min(time * 2);
-            if let Some(delivered) = self.try_to_deliver(flight, time).await {
-                return delivered;
+            let tried = self.try_to_deliver(request, time).await;
+            if let Some(result) = tried {
+                return result;
             }
         }
     }
 
-    /// `None`: the request must be repeated.
+    /// Send a request, and wait for `time` plus the time for its data. `None`: the request must be repeated. The future
+    /// does not borrow the request.
     fn try_to_deliver(
         &self,
-        flight: &PendingFlush,
+        request: &PendingFlush,
         time: Duration,
-    ) -> impl Future<Output = Option<Result<Receipt, Refusal>>> + use<'_> {
-        let sending = Duration::from_secs((flight.payload.bytes() / BYTES_PER_SECOND_MIN) as u64);
-        let flush = flight.flush.clone();
-        let body = flight.body.clone();
+    ) -> impl Future<Output = Option<FlushResult>> + use<'_> {
+        let sending = Duration::from_secs((request.payload.bytes() / BYTES_PER_SECOND_MIN) as u64);
+        let flush = request.flush.clone();
+        let body = request.body.clone();
         async move {
             let flushed = self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await;
             self.shared.is_active.store(true, Relaxed);
@@ -225,20 +272,22 @@ impl WriteBehindClient {
         }
     }
 
-    /// Ask for a recall, unless entries must be sent meanwhile.
-    async fn poll(&self, session: &Session) {
+    /// Ask the node whether the delegation was recalled. This is abandoned as soon as somebody waits for the sender.
+    async fn poll_for_recall(&self, session: &Session) {
         tokio::select! {
             biased;
             () = self.urgent.notified() => {}
-            receipt = self.ask_node(session) => {
+            receipt = self.ask_about_delegation(session) => {
                 let Ok(Receipt { delegation, recalled: Some(cause), .. }) = receipt else { return };
                 let mut holder = self.holder.lock();
+                // The node's state may be old, and describe an earlier delegation.
                 if holder.delegation_id() != delegation {
                     return;
                 }
                 holder.recall(cause, Instant::now());
             }
         }
+        // In both cases there is something to send, so skip the next pause.
         self.urgent.notify_one();
     }
 }

@@ -1,9 +1,13 @@
 //! Recognizes a program that changes a whole tree, as `rm -r` and `chown -R` do, and predicts where it goes next. This
 //! decides only the speed: one grant then serves many directories.
 //!
-//! Others must wait for what a dead client has borrowed. So a directory is predicted only if the program has changed
-//! most files below one sibling of it, and has gone on to another one. A program that stays in its tree therefore never
-//! borrows a neighbouring tree.
+//! The client infers such a *walk* from the listings and the changes of the program. For example, `rm -r top` lists
+//! `top`, which has the subdirectories `a`, `b` and `c`. It lists `a`, removes the files there, and lists `b`. At the
+//! first change in `b`, the client predicts `c` too.
+//!
+//! If a client dies, other clients must wait for what it has borrowed. So a directory is predicted only if the program
+//! has changed most files below one sibling of that directory, and has gone on to another sibling. A program that stays
+//! in its own tree therefore never borrows a neighbouring tree.
 
 use super::policy::IDLE_TIME;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -13,45 +17,61 @@ use std::time::Instant;
 
 /// For each file that a program has changed, at most so many inodes are borrowed ahead.
 const AHEAD_PER_CHANGE: usize = 8;
-/// Limits of what is remembered: the levels, and the files and the subdirectories of each.
+/// The most levels that are remembered.
 const DEPTH_MAX: usize = 64;
+/// The most files and subdirectories that are remembered of one directory.
 const ENTRIES_MAX: usize = 4096;
 
+/// Where in the tree a program is, as far as its listings show.
 #[derive(Default)]
 pub struct Walk {
-    /// The directory that was listed last, after those through which the program has got there.
+    /// The directories from the top of the walk down to the one that was listed last.
     levels: Vec<Level>,
+    /// The time of the last listing, or of the last change of a listed file.
     last_active: Option<Instant>,
 }
 
+/// A directory that the program has listed, and has not left yet.
 struct Level {
     directory: Ino,
-    /// Entries up to this cookie are known. A page can be reported more than once.
+    /// The entries up to this cookie are known. The same page of a listing can be reported more than once.
     cookie: u64,
+    /// The subdirectories that the program has not listed yet.
     unvisited: Vec<Ino>,
+    /// The listed files that the program has not changed yet.
     unchanged: HashSet<Ino>,
-    /// Of its own files, and of those below the subdirectories that the program has left.
-    own: Tally,
-    below: Tally,
+    /// The files in this directory itself.
+    own: FileCounts,
+    /// The files below those subdirectories that the program has already left.
+    below: FileCounts,
 }
 
+/// How many files a program has listed, and how many of them it has changed.
 #[derive(Clone, Copy, Default)]
-struct Tally {
+struct FileCounts {
     listed: usize,
     changed: usize,
+}
+
+impl FileCounts {
+    fn are_mostly_changed(self) -> bool {
+        2 * self.changed > self.listed
+    }
 }
 
 /// What a program will probably change next.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Forecast {
-    /// Directories that the program is in. It changes them when it leaves them.
+    /// The directories that the program is in. It changes each of them when it leaves it.
     pub entered: Vec<Ino>,
-    /// Whole trees. The nearest one is the last one.
+    /// The directories whose whole trees are still to come, in reverse order: the program reaches the last one first.
     pub trees: Vec<Ino>,
+    /// The most inodes to borrow ahead.
     pub inodes_max: usize,
 }
 
 impl Walk {
+    /// Note that a program has listed these entries of a directory. After a pause, that begins a new walk.
     pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         if self.last_active.is_some_and(|last| now > last + IDLE_TIME) {
             self.levels.clear();
@@ -61,23 +81,29 @@ impl Walk {
             self.enter(directory);
         }
         if let Some(level) = self.levels.last_mut() {
-            entries.iter().for_each(|entry| level.add(entry));
+            for entry in entries {
+                level.add(entry);
+            }
         }
     }
 
+    /// Move to this directory. If it is an unvisited subdirectory of some level, the program has left all deeper
+    /// levels. Otherwise a new walk begins.
     fn enter(&mut self, directory: Ino) {
-        let parent = self.levels.iter().take(DEPTH_MAX).rposition(|level| level.unvisited.contains(&directory));
-        let left = self.levels.split_off(parent.map_or(0, |depth| depth + 1));
+        let parent_depth = self.levels.iter().take(DEPTH_MAX).rposition(|level| level.unvisited.contains(&directory));
+        let remaining_levels = parent_depth.map_or(0, |depth| depth + 1);
+        let finished = self.levels.split_off(remaining_levels);
         if let Some(parent) = self.levels.last_mut() {
             parent.unvisited.retain(|other| *other != directory);
-            for tally in left.iter().flat_map(|level| [level.own, level.below]) {
-                parent.below.listed += tally.listed;
-                parent.below.changed += tally.changed;
+            for counts in finished.iter().flat_map(|level| [level.own, level.below]) {
+                parent.below.listed += counts.listed;
+                parent.below.changed += counts.changed;
             }
         }
         self.levels.push(Level::new(directory));
     }
 
+    /// Note that a change has used this inode. That counts only for the first change of a listed file.
     pub fn note_changed(&mut self, ino: Ino, now: Instant) {
         if let Some(level) = self.levels.iter_mut().rfind(|level| level.unchanged.contains(&ino)) {
             level.unchanged.remove(&ino);
@@ -86,13 +112,16 @@ impl Walk {
         }
     }
 
-    /// What follows a change that needs these inodes. `None`: the change is no part of a walk.
+    /// Predict what follows a change that needs these inodes. `None`: the change is no part of a walk.
     pub fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
-        let top = self.levels.iter().position(|level| 2 * level.below.changed > level.below.listed)?;
+        // The walk begins at the highest directory in whose finished subdirectories most files were changed.
+        let top = self.levels.iter().position(|level| level.below.are_mostly_changed())?;
         let levels = &self.levels[top..];
-        if !levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino))) {
+        let needs_listed_file = levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino)));
+        if !needs_listed_file {
             return None;
         }
+
         let changed: usize = levels.iter().map(|level| level.below.changed).sum();
         Some(Forecast {
             entered: levels.iter().map(|level| level.directory).collect(),
@@ -104,10 +133,11 @@ impl Walk {
 
 impl Level {
     fn new(directory: Ino) -> Level {
-        let none = Tally::default();
+        let none = FileCounts::default();
         Level { directory, cookie: 0, unvisited: Vec::new(), unchanged: HashSet::new(), own: none, below: none }
     }
 
+    /// Remember an entry of this directory's listing, unless it is known or there are too many.
     fn add(&mut self, entry: &DirectoryEntry) {
         if entry.cookie <= self.cookie || self.unvisited.len() + self.own.listed >= ENTRIES_MAX {
             return;

@@ -1,5 +1,8 @@
-//! Reading ahead: while a program reads a file from one end to the other, the next windows of it are on their way into
-//! the cache. They are kept answers like all others, so a change makes them outdated.
+//! Reading ahead: while a program reads a file in sequence, the next *windows* of the file are fetched into the cache.
+//!
+//! A read continues a sequence if it begins where an earlier read of that file ended. For example, a program has read
+//! the first 2 MiB of a file, so the next two windows of 1 MiB are fetched. The distance grows with the sequence, up to
+//! 8 MiB. The fetched bytes are ordinary cached contents, so a change of the file outdates them.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -8,30 +11,71 @@ use keelfs_protocol::FileRange;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// Read with one request.
+/// The size of a window, which is fetched with one request.
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 /// The most bytes ahead of one reader.
 const AHEAD_BYTES_MAX: u64 = 8 * WINDOW_BYTES;
 /// The most readers that are followed at a time.
 const READERS_MAX: usize = 8;
 
-/// Resolves when a window is in the cache, or cannot be kept.
+/// Resolves when a window is in the cache, or has turned out not to be cacheable.
 pub(crate) type Fetch = Shared<BoxFuture<'static, ()>>;
 
+/// The sequential readers of one proxy.
 pub(crate) struct ReadAhead {
-    /// For each reader, so that all together use at most a quarter of the cache.
+    /// The most bytes ahead of each reader. All readers together use at most a quarter of the cache.
     bytes_max: u64,
-    /// The one that has read last comes last.
+    /// The readers, the most recently active one last.
     readers: Mutex<VecDeque<SequentialReader>>,
 }
 
+/// A sequence of reads of one file.
 struct SequentialReader {
     ino: Ino,
-    /// It has read these bytes in sequence.
+    /// The reader has read the bytes from `from` up to `to` in sequence.
     from: u64,
     to: u64,
-    /// The windows that it has not passed yet, by their offsets.
-    windows: VecDeque<(u64, Fetch)>,
+    /// The requested windows that the reader has not passed yet, in the order of the file.
+    windows: VecDeque<Window>,
+}
+
+struct Window {
+    start: u64,
+    fetch: Fetch,
+}
+
+impl Window {
+    fn end(&self) -> u64 {
+        self.start + WINDOW_BYTES
+    }
+}
+
+impl SequentialReader {
+    /// Whether a read of this range continues the sequence.
+    fn is_continued_by(&self, range: FileRange) -> bool {
+        self.ino == range.ino && self.to == range.offset
+    }
+
+    /// Request the windows that are missing ahead of the reader. The reader gets no more bytes ahead than it has read
+    /// in sequence, so at most half of the work is in vain.
+    fn request_windows(
+        &mut self,
+        file_size: u64,
+        bytes_max: u64,
+        fetch: impl Fn(FileRange) -> Option<BoxFuture<'static, ()>>,
+    ) {
+        let whole_windows = (self.to - self.from).min(bytes_max) / WINDOW_BYTES;
+        let end = file_size.min(self.to + whole_windows * WINDOW_BYTES);
+        let first = match self.windows.back() {
+            Some(last) => last.end(),
+            None => self.to.next_multiple_of(WINDOW_BYTES),
+        };
+        for start in (first..end).step_by(WINDOW_BYTES as usize) {
+            let started = fetch(FileRange { ino: self.ino, offset: start, length: WINDOW_BYTES as u32 });
+            let done = started.unwrap_or_else(|| async {}.boxed());
+            self.windows.push_back(Window { start, fetch: done.shared() });
+        }
+    }
 }
 
 impl ReadAhead {
@@ -39,47 +83,51 @@ impl ReadAhead {
         ReadAhead { bytes_max: AHEAD_BYTES_MAX.min(cache_bytes / 4 / READERS_MAX as u64), readers: Mutex::default() }
     }
 
-    /// The windows on their way that contain bytes of this range.
+    /// The fetches of the requested windows that contain bytes of this range.
     pub(crate) fn fetches(&self, range: FileRange) -> Vec<Fetch> {
-        let (readers, end) = (self.readers.lock(), range.end());
+        let readers = self.readers.lock();
         let windows = readers.iter().filter(|reader| reader.ino == range.ino).flat_map(|reader| &reader.windows);
-        let needed = windows.filter(|(start, _)| *start < end && range.offset < start + WINDOW_BYTES);
-        needed.map(|(_, fetch)| fetch.clone()).collect()
+        let needed = windows.filter(|window| window.start < range.end() && range.offset < window.end());
+        needed.map(|window| window.fetch.clone()).collect()
     }
 
-    /// This range of a file of this size was read. `fetch` starts to read a window, unless it is kept already. A reader
-    /// gets no more bytes ahead than it has read in sequence, so at most half of the work is in vain.
+    /// Note that this range was read, and read ahead if it continues a sequence. `fetch` starts to read a window, or
+    /// returns `None` if there is nothing to wait for.
     pub(crate) fn follow(
         &self,
-        FileRange { ino, offset, length }: FileRange,
-        size: u64,
+        range: FileRange,
+        file_size: u64,
         fetch: impl Fn(FileRange) -> Option<BoxFuture<'static, ()>>,
     ) {
-        if size <= WINDOW_BYTES {
+        if file_size <= WINDOW_BYTES {
             return;
         }
+
         let mut readers = self.readers.lock();
-        let known = readers.iter().position(|reader| (reader.ino, reader.to) == (ino, offset));
-        let new = || SequentialReader { ino, from: offset, to: offset, windows: VecDeque::new() };
-        let mut reader = known.and_then(|at| readers.remove(at)).unwrap_or_else(new);
-        reader.to = offset.saturating_add(length.into()).min(size).max(offset);
-        while reader.windows.pop_front_if(|(start, _)| *start + WINDOW_BYTES <= reader.to).is_some() {}
-        let ahead = (reader.to - reader.from).min(self.bytes_max) / WINDOW_BYTES * WINDOW_BYTES;
-        let first = reader.windows.back().map_or(reader.to, |(start, _)| start + 1).next_multiple_of(WINDOW_BYTES);
-        for offset in (first..size.min(reader.to + ahead)).step_by(WINDOW_BYTES as usize) {
-            let started = fetch(FileRange { ino, offset, length: WINDOW_BYTES as u32 });
-            reader.windows.push_back((offset, started.unwrap_or_else(|| async {}.boxed()).shared()));
+        let continued = match readers.iter().position(|reader| reader.is_continued_by(range)) {
+            Some(position) => readers.remove(position),
+            None => None,
+        };
+        let FileRange { ino, offset, .. } = range;
+        let mut reader =
+            continued.unwrap_or_else(|| SequentialReader { ino, from: offset, to: offset, windows: VecDeque::new() });
+
+        reader.to = range.end().min(file_size).max(offset);
+        while reader.windows.front().is_some_and(|window| window.end() <= reader.to) {
+            reader.windows.pop_front();
         }
+        reader.request_windows(file_size, self.bytes_max, fetch);
+
         if readers.len() == READERS_MAX {
             readers.pop_front();
         }
         readers.push_back(reader);
     }
 
-    /// What was read ahead of this range was of no use: the file changes, or the cache is too small. Its reader begins
-    /// again.
+    /// Forget the sequence that this range continues, so that it begins again. Call this if its windows were of no use,
+    /// because the file changes or the cache is too small.
     pub(crate) fn forget(&self, range: FileRange) {
-        self.readers.lock().retain(|reader| (reader.ino, reader.to) != (range.ino, range.offset));
+        self.readers.lock().retain(|reader| !reader.is_continued_by(range));
     }
 }
 

@@ -1,12 +1,19 @@
-//! Answers that a client keeps while it has a lease of a node. (`raft::leases` has the rules.)
+//! The answers that a client caches while it has a lease of a node. (`raft::leases` has the rules of leases.)
 //!
-//! An answer is valid as long as the lease lasts and nothing was touched on which it depends since it was *asked for*.
-//! So an entry that overtakes an answer makes it outdated at once. Outdated answers are not searched for: they are
-//! found when they are next used, or replaced when the memory is needed.
+//! Each answer comes with its *dependencies*: the inodes and names whose change would outdate it. The answer is valid
+//! as long as the lease lasts, and no dependency was touched since the answer was *requested*. For example, the client
+//! asks for the attributes of inode 5. Before the response arrives, the node sends an invalidation of inode 5. The
+//! response is cached, but never used, because the invalidation is later than the request.
 //!
-//! The node does not tell the client about its own changes. What they touch is outdated from before they are sent until
-//! after their replies ([`OwnChange`]). Their results are never kept. Of the [contents](super::contents) of a file, an
-//! own write outdates only its range.
+//! An invalidation only records [when objects were touched](super::changes), and does not search the cache. An outdated
+//! answer is recognized when it is next looked up, or is evicted when its memory is needed.
+//!
+//! The node does not tell the client about the client's own changes. So what they touch counts as outdated from before
+//! they are sent until after their replies ([`OwnChange`]), and their replies are never cached. Of the
+//! [contents](super::contents) of a file, an own write outdates only its range.
+//!
+//! The front end may pass answers on to the kernel, which caches them too. So the cache reports each invalidation to
+//! the front end ([`OnDrop`]).
 
 use super::ahead::ReadAhead;
 use super::changes::{Changes, Touch};
@@ -21,77 +28,99 @@ use keelfs_protocol::{FileRange, Head, Invalidation, LeasedAnswer, Renewal};
 use parking_lot::{RwLock, RwLockReadGuard};
 use quick_cache::{OptionsBuilder, Weighter};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// For so many bytes of the cache, one object is remembered as touched. Beyond that, everything counts as touched.
+/// For every so many bytes of the cache, one object can be remembered as touched. Beyond that number of objects,
+/// everything counts as touched.
 const BYTES_PER_TOUCHED: u64 = 1024;
-/// About how many bytes an entry of a listing needs, and an object on which an answer depends.
+/// About how many bytes an entry of a listing needs.
 const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
+/// About how many bytes a dependency needs.
 const OBJECT_BYTES: usize = size_of::<Object>() + 32;
-/// About how many bytes a kept answer needs beside its variable parts.
+/// About how many bytes a cached answer needs beside its variable parts.
 const ANSWER_BYTES: usize = 400;
 /// The part of a full cache that is reserved for answers in frequent use. The rest must hold new answers until their
 /// first use: `find` lists a whole directory before it looks at the first file.
 const HOT_PART: f64 = 0.5;
-/// The kernel rounds times up.
+/// The kernel rounds timeouts up. So it may keep an answer only until this long before the end of the lease.
 const KERNEL_MARGIN: Duration = Duration::from_millis(20);
 
-/// Called before the client confirms that it has dropped what was touched; `None`: everything.
+/// Tells the front end which objects were touched; `None`: everything. It is called before the client confirms the
+/// invalidation to its node.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 
-/// Awaited between [`OnDrop`] and that confirmation. Meanwhile, other answers can be used.
+/// Returns a future that the client awaits after [`OnDrop`], and before it confirms the invalidation. Meanwhile, other
+/// answers can be used.
 pub type Delay = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
+/// The cached answers and contents of one proxy, and the lease under which they are valid.
 pub struct Cache {
     pub(super) lease: RwLock<Lease>,
+    /// The cached values, including outdated ones.
     pub(super) entries: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
+    /// Tells whether the machine has slept, which ends the lease.
     awake: Awake,
     on_drop: OnDrop,
+    /// Called after `on_drop` for the invalidations that the node sends.
     pub(crate) on_change_by_other: OnceLock<OnDrop>,
     pub(crate) delay: OnceLock<Delay>,
-    /// An answer was asked for since the last call of [`Cache::was_used`].
+    /// Somebody has looked into the cache since the last call of [`Cache::take_is_used`].
     is_used: AtomicBool,
+    /// Wakes the [task that gets a lease](super::lease).
     pub(crate) wanted: Arc<Notify>,
     pub(crate) ahead: ReadAhead,
 }
 
+/// What a cached value is about. All keys but `Answer` are for the [contents](super::contents) of files.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Key {
+    /// The [`Value::Answer`] to this query.
     Answer(Query),
-    /// A file, and the number of one of its [pieces](super::contents).
+    /// The [`Value::Bytes`] of the piece of a file with this number.
     Piece(Ino, u64),
+    /// The [`Value::Bytes`] of exactly this range.
     Range(FileRange),
-    /// The last range in this piece that was fetched alone.
+    /// The [`Value::Miss`] of the last range in this piece that was fetched without the rest of the piece.
     LastMiss(Ino, u64),
-    /// What the last fetch has shown of this file.
+    /// The [`Value::Head`] that the last fetch from this file has returned.
     Head(Ino),
 }
 
+/// A cached value, with what decides whether it is still valid.
 pub(super) struct Cached {
+    /// When the value was requested, in the time of [`Changes`].
     pub(super) asked: u64,
     pub(super) dependencies: Arc<[Object]>,
     pub(super) value: Value,
 }
 
+/// The value for a [`Key`].
 pub(super) enum Value {
     Answer(Result<Answer, Refusal>),
     Bytes(Head, Bytes),
-    Miss { end: u64, file_bytes: u64 },
+    /// The offset at which the fetched range ended, and the size of the file then.
+    Miss {
+        end: u64,
+        file_bytes: u64,
+    },
     Head(Head),
 }
 
-/// The lease, and what was touched.
+/// The client's lease, and what was touched.
 pub struct Lease {
+    /// The node that has given the lease.
     pub(super) node: Option<SocketAddr>,
-    /// From and to.
-    time: Option<(Instant, Instant)>,
+    /// From when the last renewal was requested until the lease runs out. `None`: the lease was ended.
+    period: Option<Range<Instant>>,
     pub(super) changes: Changes,
-    /// No own change has begun with this request or a later one.
+    /// The newest session, and the sequence number after that of its newest own change.
     next_change: Option<(SessionId, Sequence)>,
-    /// An own change may still be executed, and the node would not tell. Only a new lease helps.
+    /// The outcome of an own change is unknown. That change may still be executed, and the node would send no
+    /// invalidation for it. So this lease must not be renewed.
     is_abandoned: bool,
 }
 
@@ -102,57 +131,64 @@ pub(crate) struct OwnChange<'a> {
     is_settled: bool,
 }
 
+/// Estimates the bytes of a cached value, for eviction.
 #[derive(Clone)]
 pub(super) struct Weight;
 
-/// A question to the node that gave the lease. Its answer may be kept.
+/// The start of a request whose answer may be cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheFill {
+    /// The node of the lease, to which the request must go.
     pub(crate) node: SocketAddr,
+    /// When the request began, in the time of [`Changes`].
     pub(super) asked: u64,
 }
 
-/// While this exists, nothing is dropped.
+/// Blocks invalidations while it exists, so that a front end can pass an answer on to the kernel before it is
+/// invalidated.
 pub struct CacheGuard<'a> {
     cache: &'a Cache,
     lease: RwLockReadGuard<'a, Lease>,
-    /// The attributes of a borrowed inode, and how long its delegation remains usable.
+    /// Set if the answer is about a borrowed inode: its attributes, and how long its delegation remains usable.
     pub(crate) borrowed: Option<(Attributes, Duration)>,
 }
 
-/// An answer is valid for this time, unless one of these objects is touched before.
+/// How long the kernel may cache an answer: for `time`, unless one of the `dependencies` is touched before.
 pub struct Validity {
     pub time: Duration,
     pub dependencies: Arc<[Object]>,
 }
 
 impl Weighter<Key, Arc<Cached>> for Weight {
-    fn weight(&self, _: &Key, copy: &Arc<Cached>) -> u64 {
-        let bytes = match &copy.value {
+    fn weight(&self, _: &Key, cached: &Arc<Cached>) -> u64 {
+        let bytes = match &cached.value {
             Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Bytes(_, bytes) => bytes.len(),
             Value::Answer(Ok(Answer::Directory { entries, .. })) => entries.len() * ENTRY_BYTES,
             Value::Answer(Ok(Answer::Snapshots(all))) => all.len() * 2 * ENTRY_BYTES,
             Value::Answer(_) | Value::Miss { .. } | Value::Head(_) => 0,
         };
-        (ANSWER_BYTES + copy.dependencies.len() * OBJECT_BYTES + bytes) as u64
+        (ANSWER_BYTES + cached.dependencies.len() * OBJECT_BYTES + bytes) as u64
     }
 }
 
 impl Lease {
+    /// Whether the lease lasts. The monotonic clock stands still while the machine sleeps, so a sleep ends the lease.
     fn is_valid(&self, awake: &Awake) -> bool {
-        self.time.is_some_and(|(from, until)| Instant::now() < until && awake.since(from))
+        self.period.as_ref().is_some_and(|period| Instant::now() < period.end && awake.since(period.start))
     }
 
-    pub(super) fn is_current(&self, copy: &Cached) -> bool {
-        self.changes.are_untouched(&copy.dependencies, copy.asked)
+    /// Whether no dependency of this value was touched since the value was requested.
+    pub(super) fn is_current(&self, cached: &Cached) -> bool {
+        self.changes.are_untouched(&cached.dependencies, cached.asked)
     }
 }
 
 impl OwnChange<'_> {
-    /// The command was executed, or certainly will not be.
+    /// End the change, whose command was executed, or certainly will not be.
     pub(crate) fn settle(mut self) {
         if !self.touches.is_empty() {
-            // Again, because the shadow of a delegation may have answered for these objects meanwhile.
+            // The front end was told when the change began. But with write-behind, the shadow may have answered queries
+            // about these objects since then.
             self.cache.report(&self.cache.lease.write(), &self.touches);
         }
         self.is_settled = true;
@@ -166,7 +202,7 @@ impl Drop for OwnChange<'_> {
         }
         let mut lease = self.cache.lease.write();
         lease.changes.end(&self.touches);
-        // Without a lease, nothing else limits this.
+        // A renewal empties a full record of changes. Without a lease, no renewals come, so it is emptied here too.
         if lease.changes.is_full() {
             lease.changes.touch_all();
             (self.cache.on_drop)(None);
@@ -179,25 +215,32 @@ impl Drop for OwnChange<'_> {
 }
 
 impl CacheGuard<'_> {
-    /// Whether the kernel may keep these attributes as the answer to a query.
+    /// How long the kernel may cache these attributes as the answer to a query. `None`: not at all, because they are
+    /// outdated or the lease is about to end.
     pub fn validity(&self, query: &Query, attributes: &Attributes) -> Option<Validity> {
         let CacheGuard { cache, lease, borrowed } = self;
-        let (_, until) = lease.time.filter(|_| lease.is_valid(&cache.awake))?;
-        let time = until.saturating_duration_since(Instant::now()).checked_sub(KERNEL_MARGIN)?;
-        if let Some((current, usable)) = borrowed {
-            // Only this client can change the inode, and it reports each change and the return by the inode's number.
-            let dependencies = Arc::new([Object::Inode(current.ino)]);
-            return (current == attributes).then(|| Validity { time: time.min(*usable), dependencies });
+        if !lease.is_valid(&cache.awake) {
+            return None;
         }
-        let kept = cache.kept(lease, &Key::Answer(query.clone()))?;
-        matches!(&kept.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes)
-            .then(|| Validity { time, dependencies: kept.dependencies.clone() })
+        let lease_left = lease.period.as_ref()?.end.saturating_duration_since(Instant::now());
+        let time = lease_left.checked_sub(KERNEL_MARGIN)?;
+
+        if let Some((current, usable_time)) = borrowed {
+            // Only this client can change a borrowed inode. It reports each change, and the return, by the inode's
+            // number.
+            let dependencies = Arc::new([Object::Inode(current.ino)]);
+            return (current == attributes).then(|| Validity { time: time.min(*usable_time), dependencies });
+        }
+
+        let cached = cache.current_entry(lease, &Key::Answer(query.clone()))?;
+        let is_same = matches!(&cached.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes);
+        is_same.then(|| Validity { time, dependencies: cached.dependencies.clone() })
     }
 }
 
 impl Drop for Cache {
     fn drop(&mut self) {
-        // Its task ends.
+        // Wake the task of the lease, which then finds the cache gone, and ends.
         self.wanted.notify_one();
     }
 }
@@ -213,7 +256,7 @@ impl Cache {
         let entries = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
         let changes = Changes::new((bytes_max / BYTES_PER_TOUCHED) as usize);
         Cache {
-            lease: RwLock::new(Lease { node: None, time: None, changes, next_change: None, is_abandoned: false }),
+            lease: RwLock::new(Lease { node: None, period: None, changes, next_change: None, is_abandoned: false }),
             entries,
             awake: Awake::new(),
             on_drop,
@@ -231,25 +274,35 @@ impl Cache {
 
     // --- the lease
 
-    /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.
-    /// `is_new`: the lease begins with it. `false`: this lease cannot continue.
+    /// Apply the invalidation in a renewal, and extend the lease. Returns `false` if this lease must not continue.
+    ///
+    /// `sent` is when the request for this renewal was sent. `is_new`: this is the first renewal of a lease.
     pub(crate) fn apply_renewal(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
+        // The lease ends early here, in case this machine's clock runs slower than the node's.
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut lease = self.lease.write();
-        lease.is_abandoned &= !is_new;
+        if is_new {
+            lease.is_abandoned = false;
+        }
         if lease.is_abandoned {
             return false;
         }
-        let continues = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
+
+        // After a gap in the lease, the client may have missed invalidations. Then everything counts as touched, as it
+        // does when the record of changes is full.
+        let is_unbroken = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
         let Invalidation { objects, .. } = &renewal.invalidation;
-        let objects = objects.as_deref().filter(|_| continues && !lease.changes.is_full());
+        let objects = if is_unbroken && !lease.changes.is_full() { objects.as_deref() } else { None };
         match objects {
             Some(objects) => lease.changes.touch(objects),
             None if is_new && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
             None => lease.changes.touch_all(),
         }
-        (lease.node, lease.time) = (Some(node), Some((sent, until)));
-        if objects.is_none_or(|objects| !objects.is_empty()) {
+        lease.node = Some(node);
+        lease.period = Some(sent..until);
+
+        let has_touched_something = objects.is_none_or(|objects| !objects.is_empty());
+        if has_touched_something {
             (self.on_drop)(objects);
             if let Some(on_change_by_other) = self.on_change_by_other.get() {
                 on_change_by_other(objects);
@@ -258,11 +311,13 @@ impl Cache {
         true
     }
 
-    /// This request is about to be sent.
+    /// Outdate what an own command touches, until the result is settled or dropped. Call this before sending the
+    /// request.
     pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
-        lease.next_change = lease.next_change.max(Some((request.session, Sequence(request.sequence.0 + 1))));
+        let following = (request.session, Sequence(request.sequence.0 + 1));
+        lease.next_change = lease.next_change.max(Some(following));
         self.report(&lease, &touches);
         lease.changes.begin(&touches);
         if bugs::is_enabled(Bug::WriterNotInvalidated) {
@@ -271,18 +326,19 @@ impl Cache {
         OwnChange { cache: self, touches, is_settled: false }
     }
 
-    /// A queued change is in flight until [`Cache::end_queued`].
+    /// Outdate what a queued change of write-behind touches. It counts as in flight until [`Cache::end_queued`].
     pub(crate) fn begin_queued(&self, touches: &[Touch]) {
         let mut lease = self.lease.write();
         self.report(&lease, touches);
         lease.changes.begin(touches);
     }
 
+    /// End queued changes, which the cluster has confirmed, or which were given up.
     pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
         drop(OwnChange { cache: self, touches, is_settled: true });
     }
 
-    /// The front end must drop what the shadow has answered about these inodes. `None`: everything.
+    /// Tell the front end to drop what the shadow has answered about these inodes. `None`: everything.
     pub(crate) fn report_borrowed(&self, inodes: Option<Vec<Ino>>) {
         let objects: Option<Vec<Object>> = inodes.map(|inodes| inodes.into_iter().map(Object::Inode).collect());
         self.report_objects(&self.lease.write(), objects.as_deref());
@@ -296,39 +352,42 @@ impl Cache {
         }
     }
 
-    /// The front end takes single objects to mean that it has missed no change. That is not so after the lease has run out.
+    /// Call `on_drop`. The front end takes a list of objects to mean that it has missed no other change. That is true
+    /// only while the lease lasts, so otherwise it is told to drop everything.
     fn report_objects(&self, lease: &Lease, objects: Option<&[Object]>) {
-        (self.on_drop)(objects.filter(|_| lease.is_valid(&self.awake)));
+        let objects = if lease.is_valid(&self.awake) { objects } else { None };
+        (self.on_drop)(objects);
     }
 
-    /// The first request of the newest session that has not begun yet.
+    /// The newest session, and a sequence number from which on none of its commands has been sent yet.
     pub(super) fn next_change(&self) -> Option<(SessionId, Sequence)> {
         self.lease.read().next_change
     }
 
-    /// The lease has ended.
+    /// End the lease, so that no cached answer is used any more.
     pub(crate) fn end(&self) {
         self.end_lease(&mut self.lease.write());
     }
 
     fn end_lease(&self, lease: &mut Lease) {
-        if lease.time.take().is_some() {
+        if lease.period.is_some() {
+            lease.period = None;
             (self.on_drop)(None);
         }
     }
 
-    /// Whether an answer was asked for since the last call.
-    pub(super) fn was_used(&self) -> bool {
+    /// Whether somebody has looked into the cache since the last call.
+    pub(super) fn take_is_used(&self) -> bool {
         self.is_used.swap(false, Ordering::Relaxed)
     }
 
-    // --- questions
+    // --- answers
 
-    /// Begin a question whose answer may be kept. `None`: there is no lease.
+    /// Begin a request whose answer may be cached. `None`: there is no lease. Then one is requested in the background.
     pub(crate) fn begin_fill(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
-        match (lease.node, lease.is_valid(&self.awake)) {
-            (Some(node), true) => Some(CacheFill { node, asked: lease.changes.now }),
+        match lease.node {
+            Some(node) if lease.is_valid(&self.awake) => Some(CacheFill { node, asked: lease.changes.now }),
             _ => {
                 self.wanted.notify_one();
                 None
@@ -336,15 +395,17 @@ impl Cache {
         }
     }
 
-    /// A kept answer that is still valid.
+    /// The cached answer to a query, if it is still valid.
     pub(crate) fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
         let lease = self.valid_lease()?;
-        if let Some(answer) = self.kept_answer(&lease, query) {
+        if let Some(answer) = self.current_answer(&lease, query) {
             return Some(answer);
         }
         match query {
+            // If the list of an inode's extended attributes is empty, it lacks this one too. Computed attributes are
+            // the exception.
             Query::Xattr { ino, name } if syntax::virtual_name(name).is_none() => {
-                let names = self.kept_answer(&lease, &Query::ListXattrs { ino: *ino })?;
+                let names = self.current_answer(&lease, &Query::ListXattrs { ino: *ino })?;
                 (names == Ok(Answer::Bytes(Bytes::new()))).then_some(Err(Refusal::NoSuchXattr))
             }
             _ => None,
@@ -355,24 +416,26 @@ impl Cache {
         self.valid_lease().is_some()
     }
 
-    /// The lease, if answers may be used now.
+    /// The lease, if cached answers may be used now. This counts as a use of the cache.
     pub(super) fn valid_lease(&self) -> Option<RwLockReadGuard<'_, Lease>> {
         self.is_used.store(true, Ordering::Relaxed);
-        Some(self.lease.read()).filter(|lease| lease.is_valid(&self.awake))
+        let lease = self.lease.read();
+        if lease.is_valid(&self.awake) { Some(lease) } else { None }
     }
 
-    fn kept_answer(&self, lease: &Lease, query: &Query) -> Option<Result<Answer, Refusal>> {
-        match &self.kept(lease, &Key::Answer(query.clone()))?.value {
+    fn current_answer(&self, lease: &Lease, query: &Query) -> Option<Result<Answer, Refusal>> {
+        match &self.current_entry(lease, &Key::Answer(query.clone()))?.value {
             Value::Answer(answer) => Some(answer.clone()),
             _ => None,
         }
     }
 
-    fn kept(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
-        self.entries.get(key).filter(|copy| lease.is_current(copy))
+    /// The value for this key, unless it is outdated.
+    fn current_entry(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
+        self.entries.get(key).filter(|cached| lease.is_current(cached))
     }
 
-    /// Keep an answer, if the node allows it.
+    /// Cache an answer, if the node allows it. The answers to other queries that follow from it are cached too.
     pub(crate) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
         if bugs::is_enabled(Bug::KeptOvertaken) {
@@ -384,7 +447,9 @@ impl Cache {
                 return self.keep_attributes(fill, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
             }
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
-                entries.iter().for_each(|entry| self.keep_entry(fill, *ino, entry, &leased.without_xattrs));
+                for entry in entries {
+                    self.keep_lookup(fill, *ino, entry, &leased.without_xattrs);
+                }
             }
             _ => {}
         }
@@ -392,13 +457,15 @@ impl Cache {
         self.entries.insert(Key::Answer(query.clone()), Arc::new(cached));
     }
 
-    fn keep_entry(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
+    /// Cache an entry of a listing as the answer to a lookup of its name.
+    fn keep_lookup(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
         let Some(dependencies) = entry.attributes.dependencies_at(parent, &entry.name) else { return };
         let lookup = Query::Lookup { parent, name: entry.name.clone() };
         self.keep_attributes(fill, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
     }
 
-    /// Keep attributes for this query and for the inode, and that it has no extended attributes.
+    /// Cache attributes as the answer to this query, and to a query for the inode's attributes. If the inode is in
+    /// `without_xattrs`, also cache an empty list of extended attributes.
     fn keep_attributes(
         &self,
         CacheFill { asked, .. }: CacheFill,
@@ -407,17 +474,19 @@ impl Cache {
         dependencies: &Arc<[Object]>,
         without_xattrs: &[Ino],
     ) {
-        let copy =
-            |value| Arc::new(Cached { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(value)) });
-        let (ino, found) = (attributes.ino, copy(Answer::Attributes(attributes)));
+        let cached =
+            |answer| Arc::new(Cached { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(answer)) });
+        let ino = attributes.ino;
+        let found = cached(Answer::Attributes(attributes));
         self.entries.insert(Key::Answer(Query::Attributes { ino }), found.clone());
         self.entries.insert(Key::Answer(query), found);
-        // The list is in the order of the answer, and short unless that is a directory.
+        // The list is in the order of the answer, so the search is linear. It is short unless the answer is a listing.
         if without_xattrs.contains(&ino) {
-            self.entries.insert(Key::Answer(Query::ListXattrs { ino }), copy(Answer::Bytes(Bytes::new())));
+            self.entries.insert(Key::Answer(Query::ListXattrs { ino }), cached(Answer::Bytes(Bytes::new())));
         }
     }
 
+    /// Block invalidations until the guard is dropped.
     pub(crate) fn hold(&self) -> CacheGuard<'_> {
         CacheGuard { cache: self, lease: self.lease.read(), borrowed: None }
     }

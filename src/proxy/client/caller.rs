@@ -1,5 +1,8 @@
-//! The program for which a mount sends a command. Once it is killed, another one may get its lock, so the command must
-//! not be sent any more.
+//! The program for which a mount sends a command.
+//!
+//! A command must not be sent again after its program was killed. For example, the program held a lock, and its write
+//! is being retried. Once the program is dead, another program may get the lock, and the late write would change that
+//! program's data. The front end names the caller in a task-local variable, and the client checks it before each try.
 
 use keelfs_base::timing::CALLER_ALIVE_TIME;
 use std::time::Instant;
@@ -9,34 +12,43 @@ tokio::task_local! {
     static IS_GONE: Box<dyn Fn() -> bool + Send>;
 }
 
+/// The thread that waits for the commands of one request of the kernel.
 #[derive(Clone, Copy)]
 pub struct Caller {
+    /// The id of the thread.
     pub thread: u32,
+    /// When the request arrived at the front end.
     pub arrived: Instant,
+    /// Tells whether the thread with this id was killed.
     pub is_killed: fn(u32) -> bool,
 }
 
 impl Caller {
-    /// The commands of `work` are those of this caller.
+    /// Run `work`, whose commands are sent on behalf of this caller.
     pub fn waits_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }
 
-    /// For commands for which no thread waits: `is_gone` is asked before each try.
+    /// Run `work`, for whose commands no thread waits. They are sent only until `is_gone` returns `true`.
     pub fn until<F: Future>(is_gone: impl Fn() -> bool + Send + 'static, work: F) -> impl Future<Output = F::Output> {
         IS_GONE.scope(Box::new(is_gone), work)
     }
+
+    fn was_killed(&self) -> bool {
+        // Asking the kernel takes time, so the caller of a recent request counts as alive.
+        self.arrived.elapsed() > CALLER_ALIVE_TIME && (self.is_killed)(self.thread)
+    }
 }
 
+/// Whether the commands of the current task must no longer be sent. `false` if the task has no caller.
 pub fn is_gone() -> bool {
     if let Ok(is_gone) = IS_GONE.try_with(|is_gone| is_gone()) {
         return is_gone;
     }
-    CALLER.try_with(|caller| caller.arrived.elapsed() > CALLER_ALIVE_TIME && (caller.is_killed)(caller.thread))
-        == Ok(true)
+    CALLER.try_with(Caller::was_killed).unwrap_or(false)
 }
 
-/// `None`: no thread waits for the command.
+/// The thread that waits for the commands of the current task. `None`: no thread waits.
 pub fn thread() -> Option<u32> {
     CALLER.try_with(|caller| caller.thread).ok()
 }

@@ -1,7 +1,13 @@
-//! What has changed since an answer was asked for. Time is counted in changes, not read from a clock.
+//! When each object was last touched, so that the [cache](super::cache) can tell whether an answer is outdated.
 //!
-//! A node names only the objects that other clients have touched. Of its own writes, a client also knows the ranges. So
-//! such a write outdates the attributes of its file, but of the content only the blocks that it covers.
+//! The times here come from a counter, which rises with each invalidation and at the end of each own change. For
+//! example, an answer about inode 5 is requested at time 10. An invalidation then touches inode 5 at time 11. The
+//! answer is outdated, even if it arrives only after that invalidation.
+//!
+//! For the changes of other clients, a node names only the touched objects. For its own writes, a client also knows the
+//! ranges. So an own write outdates the attributes of its file, but of the content only the blocks that it covers.
+//!
+//! Memory is bounded: when too many times are stored, they are dropped, and everything counts as touched at that time.
 
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Command, Ino, Object};
@@ -10,23 +16,24 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;
 
-/// The smallest page of common databases.
+/// The unit in which own writes are tracked. It is the smallest page of common databases.
 const BLOCK_BYTES: u64 = 4096;
 
 /// What a command of this client touches.
 #[derive(Clone)]
 pub(crate) enum Touch {
+    /// A whole inode, or a name.
     Object(Object),
     /// The attributes of a file, and these bytes. The file may grow.
     Write(FileRange),
 }
 
 impl Touch {
-    /// Empty also if only a node can tell.
+    /// What this command touches. The list is also empty if only a node can tell that, from its state.
     pub(crate) fn of(command: &Command) -> Vec<Touch> {
         match *command {
             Command::Write { ino, offset, length } => vec![Touch::Write(FileRange { ino, offset, length })],
-            // An append changes no byte that the file has had.
+            // An append changes none of the existing bytes, so its range is empty.
             Command::Append { ino, .. } => vec![Touch::Write(FileRange { ino, offset: 0, length: 0 })],
             _ => command.touched().unwrap_or_default().into_iter().map(Touch::Object).collect(),
         }
@@ -40,19 +47,32 @@ impl Touch {
     }
 }
 
+/// A file, and the number of one of its blocks.
+type Block = (Ino, u64);
+
+/// The times at which objects, files and blocks were last changed.
 pub(super) struct Changes {
+    /// The current value of the counter that serves as the time.
     pub(super) now: u64,
     /// The most objects, and the most blocks, that are remembered.
     items_max: usize,
+    /// The objects that anything but an own write has touched.
     objects: ChangeTimes<Object>,
-    /// The files that own writes have changed, and the blocks that they have covered.
+    /// The files that own writes have changed.
     files: ChangeTimes<Ino>,
-    blocks: ChangeTimes<(Ino, u64)>,
+    /// The blocks that own writes have covered.
+    blocks: ChangeTimes<Block>,
 }
 
 impl Changes {
     pub(super) fn new(items_max: usize) -> Changes {
-        Changes { now: 0, items_max, objects: ChangeTimes::new(), files: ChangeTimes::new(), blocks: ChangeTimes::new() }
+        Changes {
+            now: 0,
+            items_max,
+            objects: ChangeTimes::new(),
+            files: ChangeTimes::new(),
+            blocks: ChangeTimes::new(),
+        }
     }
 
     /// Whether [`Changes::touch_all`] must make room.
@@ -60,11 +80,13 @@ impl Changes {
         self.objects.last.len() + self.files.last.len() >= self.items_max
     }
 
+    /// Record an invalidation of these objects.
     pub(super) fn touch(&mut self, objects: &[Object]) {
         self.now += 1;
         self.objects.last.extend(objects.iter().map(|object| (object.clone(), self.now)));
     }
 
+    /// Outdate all answers so far, and forget the times of single items.
     pub(super) fn touch_all(&mut self) {
         self.now += 1;
         self.objects.change_all(self.now);
@@ -72,19 +94,22 @@ impl Changes {
         self.blocks.change_all(self.now);
     }
 
-    /// An own change begins. What it touches counts as changed at any time until [`Changes::end`].
+    /// Record the start of an own change. Until [`Changes::end`], all answers about what it touches are outdated.
     pub(super) fn begin(&mut self, touches: &[Touch]) {
         for touch in touches {
             match touch {
                 Touch::Object(object) => self.objects.begin(object.clone()),
                 Touch::Write(range) => {
                     self.files.begin(range.ino);
-                    written_blocks(*range).for_each(|block| self.blocks.begin(block));
+                    for block in written_blocks(*range) {
+                        self.blocks.begin(block);
+                    }
                 }
             }
         }
     }
 
+    /// Record the end of an own change. Answers that are requested from now on are valid again.
     pub(super) fn end(&mut self, touches: &[Touch]) {
         self.now += 1;
         for touch in touches {
@@ -92,11 +117,14 @@ impl Changes {
                 Touch::Object(object) => self.objects.end(object.clone(), self.now),
                 Touch::Write(range) => {
                     self.files.end(range.ino, self.now);
-                    written_blocks(*range).for_each(|block| self.blocks.end(block, self.now));
+                    for block in written_blocks(*range) {
+                        self.blocks.end(block, self.now);
+                    }
                 }
             }
         }
-        // This outdates only the contents of the files that were written.
+        // If there are too many blocks, all blocks count as written. That outdates only the contents of the written
+        // files, because `is_written` looks at the file first.
         if self.blocks.last.len() >= self.items_max {
             self.blocks.change_all(self.now);
         }
@@ -119,24 +147,31 @@ impl Changes {
 
     /// Whether an own write may have changed these bytes since this time.
     pub(super) fn is_written(&self, range: FileRange, since: u64) -> bool {
-        self.files.has_changed(&range.ino, since) && blocks(range).any(|block| self.blocks.has_changed(&block, since))
+        if !self.files.has_changed(&range.ino, since) {
+            return false;
+        }
+        blocks(range).any(|block| self.blocks.has_changed(&block, since))
     }
 }
 
-fn blocks(range: FileRange) -> impl Iterator<Item = (Ino, u64)> {
-    (range.offset / BLOCK_BYTES..range.end().div_ceil(BLOCK_BYTES)).map(move |number| (range.ino, number))
+/// The blocks that contain bytes of this range.
+fn blocks(range: FileRange) -> impl Iterator<Item = Block> {
+    let numbers = range.offset / BLOCK_BYTES..range.end().div_ceil(BLOCK_BYTES);
+    numbers.map(move |number| (range.ino, number))
 }
 
-fn written_blocks(range: FileRange) -> impl Iterator<Item = (Ino, u64)> {
+/// As [`blocks`], except under a deliberate bug that the tests must find.
+fn written_blocks(range: FileRange) -> impl Iterator<Item = Block> {
     blocks(range).take(if bugs::is_enabled(Bug::WrittenBlockKept) { 1 } else { usize::MAX })
 }
 
-/// When things of one kind have last changed.
+/// When the items of one kind have last changed.
 struct ChangeTimes<T> {
-    /// At this time, all of them count as changed.
+    /// The time at which all items count as changed.
     all: u64,
+    /// The time of the last change of each item that has changed since `all`.
     last: HashMap<T, u64>,
-    /// How many own changes of each are in flight.
+    /// How many own changes of each item are in flight.
     in_flight: HashMap<T, usize>,
 }
 
@@ -146,7 +181,8 @@ impl<T: Clone + Eq + Hash> ChangeTimes<T> {
     }
 
     fn has_changed(&self, item: &T, since: u64) -> bool {
-        *self.last.get(item).unwrap_or(&self.all) > since || self.in_flight.contains_key(item)
+        let last_change = self.last.get(item).copied().unwrap_or(self.all);
+        last_change > since || self.in_flight.contains_key(item)
     }
 
     fn change_all(&mut self, now: u64) {
@@ -159,10 +195,10 @@ impl<T: Clone + Eq + Hash> ChangeTimes<T> {
     }
 
     fn end(&mut self, item: T, now: u64) {
-        if let Entry::Occupied(mut changes) = self.in_flight.entry(item.clone()) {
-            *changes.get_mut() -= 1;
-            if *changes.get() == 0 {
-                changes.remove();
+        if let Entry::Occupied(mut count) = self.in_flight.entry(item.clone()) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
             }
         }
         self.last.insert(item, now);

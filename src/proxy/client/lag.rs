@@ -1,13 +1,18 @@
-//! Notices that the node in use stays behind the leader.
+//! Notices that the node in use lags behind the leader, and finds another node.
 //!
-//! A follower with a slow disk can lag by seconds, and delays each read and each grant of a lock by that time. So when a
-//! read takes long, the client tests whether its node is up to date.
+//! A follower with a slow disk can lag by seconds, and delays each read and each grant of a lock by that time. So when
+//! a read takes long, the client tests its node with a linearizable query. If that query is slow too, the client sends
+//! the same test to the other nodes. If the node in use fails the test, the first node that has passed it is the
+//! *substitute*.
 //!
-//! Decision: the client leaves only if another node passes that test. A client behind a tunnel keeps waiting. So does a
-//! client whose certificate is scoped to a directory: only the node in use knows that this client may use its deleted
-//! open files (`server/scoped.rs`).
+//! A client with connections then uses the substitute for all requests. A client in the process of a node has no list
+//! of nodes, and only sends its reads to the substitute for some time: a *detour*.
+//!
+//! Decision: the client leaves its node only if another node passes the test. So a client that reaches only one node,
+//! through a tunnel, keeps waiting. So does a client whose certificate is scoped to a directory: only the node in use
+//! knows that this client may use its deleted open files (`server/scoped.rs`).
 
-use super::{Client, Route};
+use super::{Client, Route, Substitute};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -20,40 +25,48 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// A read that takes so long starts a test. A test that takes so long is extended to the other nodes.
+/// A read that takes this long starts a test. A test that takes this long is extended to the other nodes.
 const SLOW_TIME: Duration = Duration::from_millis(500);
+/// A node that does not answer within this time has failed the test.
 const TEST_TIME: Duration = Duration::from_secs(1);
+/// How often the test is repeated while a read waits.
 const TEST_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a client within a lagging node reads from another one.
+/// How long a detour lasts.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Resolves when a read should no longer wait for this node.
+    /// Resolves when a read should no longer wait for `target`, because a test has found another node as the
+    /// substitute.
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
         if self.scope() != b"/" {
             return pending().await;
         }
-        let mut substitute = self.inner.substitute.subscribe();
+        let mut substitutes = self.inner.substitute.subscribe();
         loop {
-            if !self.inner.is_testing_lag.swap(true, SeqCst) {
-                // The test outlasts a read that waits just under its time.
+            let was_testing = self.inner.is_testing_lag.swap(true, SeqCst);
+            if !was_testing {
+                // The test is a task of its own, so that it continues if this read ends just before it.
                 tokio::spawn(self.clone().leave_if_behind(target.clone()));
             }
-            if timeout(TEST_INTERVAL, substitute.changed()).await.is_ok()
-                && let Some((node, _)) = *substitute.borrow()
-                && !matches!(target, Route::Remote(asked) if *asked == node)
+            let has_changed = timeout(TEST_INTERVAL, substitutes.changed()).await.is_ok();
+            if has_changed
+                && let Some(substitute) = *substitutes.borrow()
+                && !matches!(target, Route::Remote(asked) if *asked == substitute.address)
             {
                 return;
             }
         }
     }
 
-    /// Where a client within a node reads, while that node lags.
+    /// The node from which a client in the process of a lagging node reads. `None`: there is no detour.
     pub(super) fn detour(&self) -> Option<Route> {
-        self.inner.local_node.as_ref()?;
-        let (node, found) = (*self.inner.substitute.borrow())?;
-        (found.elapsed() < DETOUR_TIME).then_some(Route::Remote(node))
+        let has_local_node = self.inner.local_node.is_some();
+        if !has_local_node {
+            return None;
+        }
+        let Substitute { address, found } = (*self.inner.substitute.borrow())?;
+        (found.elapsed() < DETOUR_TIME).then_some(Route::Remote(address))
     }
 
     pub(super) fn end_detour(&self) {
@@ -62,46 +75,54 @@ impl Client {
         }
     }
 
-    /// Return to the preferred node, if it is up to date.
+    /// If the client has left its preferred node some time ago, test that node, and return to it if it is up to date.
     pub(super) async fn test_preferred_node(&self) {
         let Some(node) = self.inner.nodes.lock().to_test() else { return };
         let works = self.is_up_to_date(&Route::Remote(node), Instant::now() + TEST_TIME).await;
         self.inner.nodes.lock().tested(node, works);
     }
 
+    /// Run the test, and change to a substitute if `node` fails the test and another node passes it.
     async fn leave_if_behind(self, node: Route) {
         let until = Instant::now() + TEST_TIME;
-        let fails = async { if self.is_up_to_date(&node, until).await { Err(()) } else { Ok(()) } };
+        // Each future returns `Err` if the client is to stay, which cancels the other future.
+        let node_fails = async { if self.is_up_to_date(&node, until).await { Err(()) } else { Ok(()) } };
         let other_passes = async {
             sleep(SLOW_TIME).await;
             self.first_up_to_date(until).await.ok_or(())
         };
-        if let Ok(((), substitute)) = futures_util::future::try_join(fails, other_passes).await {
-            if let Route::Remote(address) = node {
-                self.inner.nodes.lock().replace(address, substitute);
+        let tested = futures_util::future::try_join(node_fails, other_passes).await;
+
+        if let Ok(((), address)) = tested {
+            if let Route::Remote(lagging) = node {
+                self.inner.nodes.lock().replace(lagging, address);
             }
-            self.inner.substitute.send_replace(Some((substitute, Instant::now())));
+            self.inner.substitute.send_replace(Some(Substitute { address, found: Instant::now() }));
         }
         self.inner.is_testing_lag.store(false, SeqCst);
     }
 
+    /// Test all nodes at the same time, and return the first that passes.
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {
-        let test = |node| async move { self.is_up_to_date(&Route::Remote(node), until).await.then_some(node) };
+        let test = |node| async move { (node, self.is_up_to_date(&Route::Remote(node), until).await) };
         let mut tests: FuturesUnordered<_> = self.candidates(until).await?.into_iter().map(test).collect();
-        loop {
-            if let Some(node) = tests.next().await? {
+        while let Some((node, has_passed)) = tests.next().await {
+            if has_passed {
                 return Some(node);
             }
         }
+        None
     }
 
+    /// The addresses of all nodes. A client in the process of a node gets them from that node.
     async fn candidates(&self, until: Instant) -> Option<Vec<SocketAddr>> {
         let Some(server) = self.inner.local_node.clone() else { return Some(self.inner.nodes.lock().all()) };
         let (roster, _) = self.try_at(&Route::Local(server), GetRoster {}, &Bytes::new(), until).await.ok()?;
         Some(self.addresses(&roster, until).await.into_values().collect())
     }
 
-    /// Whether the node hears of a leader, and applies in time what that leader has.
+    /// The test: whether the node answers a linearizable query in time. It must hear of a leader for that, and must
+    /// have applied what that leader has.
     async fn is_up_to_date(&self, node: &Route, until: Instant) -> bool {
         let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
         let answer = match *node {

@@ -1,7 +1,9 @@
 //! Notices that the node in use has fallen silent.
 //!
-//! A machine that loses its power or its cable closes no connection, so a request to it would wait for the whole time of
-//! a try. A client asks for the members every second. When that answer is late, the client probes all nodes.
+//! A machine that loses its power or its cable closes no connection, so a request to it would wait for the whole time
+//! of a try. To notice that sooner, a task asks the node in use for the members every second. When the response is
+//! late, the task *probes* all nodes with the same request. If only other nodes answer, the client moves to the first
+//! of them, and the requests in flight to the silent node are sent again.
 //!
 //! Decision: a node counts as silent only if another node answers at the same time. So a client whose own link is slow
 //! or cut keeps its requests in flight.
@@ -23,16 +25,18 @@ use tokio::time::{sleep, timeout};
 
 /// How long a node may take to name the members.
 const MEMBERS_TIME: Duration = Duration::from_secs(5);
-/// How long the second probe may take, before a large request is given up. Such a request may itself fill the link.
+/// A large request may itself fill the link, and so make its node look silent. So before such a request is given up,
+/// the node gets a second probe, with this much time.
 const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
 
-/// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed`: the
-/// client has gone to a node of which it knows nothing.
+/// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed` starts
+/// the next round early, because the client has moved to a node that may be silent too.
 async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
         let client = Client { inner, holder_session: Arc::default() };
+        // The second future never ends. It runs only as long as the request for the members has no response.
         tokio::select! {
             biased;
             () = client.learn_members(Instant::now() + MEMBERS_TIME) => {}
@@ -43,7 +47,7 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
 }
 
 impl Client {
-    /// Keep the addresses those of the members, as long as the client exists.
+    /// Start the task that follows the members and notices silent nodes. A client in the process of a node needs none.
     pub(crate) fn follow_members(&self) {
         if self.inner.local_node.is_none() {
             tokio::spawn(watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));
@@ -64,6 +68,7 @@ impl Client {
         }
     }
 
+    /// Probe all nodes again and again, and leave the node in use whenever it is silent.
     async fn leave_silent_nodes(&self) -> Infallible {
         loop {
             sleep(ROSTER_LATE_TIME).await;
@@ -75,7 +80,7 @@ impl Client {
         }
     }
 
-    /// The first other node that answers a probe. `None`: this node answers too, or no node does.
+    /// The first other node that answers a probe. `None`: `node` answers too, or no node does.
     async fn substitute_for(&self, node: SocketAddr) -> Option<SocketAddr> {
         let nodes = self.inner.nodes.lock().all();
         let probe = |address| async move { (address, self.answers(address, PROBE_TIME).await) };
@@ -92,8 +97,9 @@ impl Client {
         substitute
     }
 
+    /// Probe a node: whether it answers within this time.
     async fn answers(&self, address: SocketAddr, time: Duration) -> bool {
-        // No contents of files delay a response on this connection.
+        // This connection carries no contents of files, which could delay the response.
         let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
         self.inner.links.ask(to, GetRoster {}, Bytes::new(), Instant::now() + time).await.is_ok()
     }

@@ -1,4 +1,7 @@
-//! What a client learns about its cluster: the members, their addresses, and the revoked keys.
+//! What a client learns about its cluster: the members, their addresses, and the revoked certificates.
+//!
+//! A client starts with a few addresses, but nodes are replaced while a mount runs. So the client regularly asks a node
+//! for the [`Roster`], and adds the members to its [list of nodes](super::nodes).
 
 use super::{Client, Route};
 use bytes::Bytes;
@@ -16,7 +19,8 @@ use tokio::time::timeout_at;
 const ROSTER_TIME: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Use the addresses of all members from now on, and refuse the revoked keys, if a node answers.
+    /// Use the addresses of all members from now on, and refuse the revoked certificates. Does nothing if no node
+    /// answers.
     pub async fn learn_members(&self, deadline: Instant) {
         if let Ok(members) = self.members(deadline).await
             && !members.is_empty()
@@ -28,11 +32,12 @@ impl Client {
         }
     }
 
-    /// Refuse the keys that the node at this address knows as revoked, if it answers.
+    /// Refuse the certificates that the node at this address knows as revoked. Does nothing if it does not answer.
     pub async fn learn_revocations(&self, node: SocketAddr, deadline: Instant) {
         let Some(keys) = &self.inner.links.own.keys else { return };
-        if Box::pin(gossip::learn(&self.link_to(node), keys, Scope::Revocations, deadline)).await.is_ok() {
-            // The directory of the keys may be read-only. Then the next process learns the same again.
+        let learned = Box::pin(gossip::learn(&self.link_to(node), keys, Scope::Revocations, deadline)).await;
+        if learned.is_ok() {
+            // Saving fails if the certificate directory is read-only. Then the next process learns the same again.
             let _ = timeout_at(deadline.into(), keys.save_ledger()).await;
         }
     }
@@ -58,8 +63,10 @@ impl Client {
         Ok(self.addresses(&self.roster(deadline).await?, deadline).await)
     }
 
-    /// Names are resolved here: a node may have another address for its own name than its clients have. Members whose
-    /// names do not resolve in time are missing, so the result must not be taken for the membership.
+    /// The addresses of the members of this roster.
+    ///
+    /// The client resolves host names itself, because a name may mean another address here than on the node. Members
+    /// whose names do not resolve in time are missing, so the result must not be taken for the membership.
     pub async fn addresses(&self, roster: &Roster, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
         let mut lookups = Vec::new();
         for (&node, entry) in &roster.nodes {
@@ -85,11 +92,14 @@ impl Client {
         if !roster.nodes.is_empty() {
             return Ok(roster);
         }
-        // A new node knows no member until it has copied the data.
-        let (addresses, deadline) = (self.inner.nodes.lock().all(), deadline.min(Instant::now() + ROSTER_TIME));
-        let answers = addresses.into_iter().map(|address| async move {
+
+        // A new node knows no member until it has copied the data. So ask all nodes.
+        let addresses = self.inner.nodes.lock().all();
+        let deadline = deadline.min(Instant::now() + ROSTER_TIME);
+        let requests = addresses.into_iter().map(|address| async move {
             self.try_at(&Route::Remote(address), GetRoster {}, &Bytes::new(), deadline).await.map(|(other, _)| *other)
         });
-        Ok(join_all(answers).await.into_iter().flatten().find(|other| !other.nodes.is_empty()).unwrap_or(roster))
+        let mut others = join_all(requests).await.into_iter().flatten();
+        Ok(others.find(|other| !other.nodes.is_empty()).unwrap_or(roster))
     }
 }

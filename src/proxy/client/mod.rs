@@ -1,12 +1,34 @@
-//! The way from a front end into the cluster.
+//! How a request reaches a node, and how it is repeated until it has a response.
 //!
-//! A client sends each request to one node at a time: the node of its own process, through memory, or one of several
-//! nodes, through a connection. [`Client::call`] repeats it until its deadline. A repeated command keeps its session
-//! and sequence number, so it is executed once, however often it arrives. When time runs out, the client knows whether
-//! a try may have been executed: only then is the outcome unknown.
+//! A [`Client`] knows the addresses of the nodes, and sends each request to one node at a time, over TCP. (A client in
+//! the process of a node calls that node through memory instead.) Any node accepts a command, and forwards it to the
+//! leader. A *try* sends a request once ([`Client::try_at`]). A *call* repeats tries until its deadline
+//! ([`Client::call`]).
 //!
-//! A client asks for the members from time to time, so that a mount survives the nodes that it was started with.
+//! For example, a mount submits a write with the session 7 and the sequence number 12:
+//!
+//! 1. [`Client::submit`] wraps the command in the request `Submit`, and the first try sends it to node 1.
+//! 2. Node 1 forwards the command, and then dies. The connection breaks, so the write may or may not have been
+//!    executed. From now on the call is *uncertain*.
+//! 3. Further tries fail to connect to node 1. So the client leaves that node, and sends the same request to node 2.
+//! 4. If the first try was executed, the state machine recognizes the two numbers, and returns the stored reply.
+//!    Otherwise it executes the write now.
+//!
+//! Invariants:
+//!
+//! * A command is executed at most once, because all its tries have the same session and sequence number.
+//! * A failed call says what is known. If any try of a command may have been executed, the failure is
+//!   [`Failure::Unknown`]. After [`Failure::NoMajority`], the command will never be executed.
+//! * A command is not executed late. Each try names the newest cluster time that the client has heard of, and the
+//!   leader refuses the try as *late* if that time is too old. The client then tries again with a newer time, but only
+//!   while the [program that waits](caller) is alive.
+//! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node
+//!   [falls silent](liveness), or if a read finds that it [lags](lag).
+//!
+//! [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives the nodes that
+//! it was started with. The [`cache`] and the modules around it avoid requests while the client has a [`lease`].
 
+mod admin;
 pub mod ahead;
 pub mod cache;
 pub mod caller;
@@ -23,9 +45,9 @@ pub mod view;
 
 use bytes::Bytes;
 use keelfs_base::timing::{LEASED_REQUEST_TIME, RECALL_TIME_MIN, TRY_TIME};
-use keelfs_fs::{self as fs, Answer, LogIndex, Query, Refusal};
-use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
-use keelfs_protocol::links::{ConnectionKind, Links, Destination};
+use keelfs_fs::{self as fs, Answer, Query, Refusal};
+use keelfs_net::{Identity, Keys, NodeId, Resolver, Start};
+use keelfs_protocol::links::{ConnectionKind, Destination, Links};
 use keelfs_protocol::*;
 use nodes::Nodes;
 use parking_lot::Mutex;
@@ -36,13 +58,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep_until;
 
-/// How often a late command is repeated before its body is sent again.
+/// How often a late command is repeated without its body, before the body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
-/// A node that keeps failing a request for so long is left.
+/// The client leaves a node at which the tries of one call have failed for this long.
 const STAY_TIME: Duration = Duration::from_millis(500);
-/// The response may come so much later than the deadline that the node was given.
+/// How long the client waits for a response after the time that it has given the node.
 const GRACE: Duration = Duration::from_millis(500);
-/// The pause before the second retry. It doubles up to the longest. The first retry comes at once.
+/// The first retry comes at once. The pause before each further one doubles, from the shortest to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -50,23 +72,33 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientParts>,
-    /// The session whose delegation the reads of this client do not recall; 0: none.
+    /// With write-behind: the session of this client, once it has asked for a delegation; otherwise 0. Queries and
+    /// reads name this session, so that they do not recall the client's own delegation.
     pub(super) holder_session: Arc<AtomicU64>,
 }
 
+/// What the clones of a [`Client`] share, even across sessions.
 struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
     local_node: Option<Arc<dyn LocalNode>>,
     nodes: Mutex<Nodes>,
     links: Links,
     resolver: Resolver,
-    /// A request has left its node for the next one.
+    /// Notified when a call has left its node for the next one.
     node_changed: Arc<Notify>,
     /// The node that was last found [silent](liveness).
     silent: watch::Sender<Option<SocketAddr>>,
+    /// Whether a test for [lag] is running.
     is_testing_lag: AtomicBool,
-    /// The node that has last passed a test for [lag] instead of the node in use, and when.
-    substitute: watch::Sender<Option<(SocketAddr, Instant)>>,
+    /// The node that such a test has last found as a substitute for a lagging node.
+    substitute: watch::Sender<Option<Substitute>>,
+}
+
+/// A node that has passed a test for [lag] while the node in use has failed it.
+#[derive(Clone, Copy)]
+struct Substitute {
+    address: SocketAddr,
+    found: Instant,
 }
 
 /// Why a client has no node to connect to.
@@ -77,51 +109,81 @@ pub struct NoAddress;
 /// Where a request goes.
 #[derive(Clone)]
 pub(super) enum Route {
+    /// To the node of this process, through memory.
     Local(Arc<dyn LocalNode>),
+    /// To the node at this address, over TCP.
     Remote(SocketAddr),
 }
 
-/// Whether a request is sent again when it is unknown if an earlier try was executed.
+/// How a call repeats its request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Retry {
+    /// The request is repeated even if an earlier try may have been executed. A try over TCP takes at most `TRY_TIME`.
     Normal,
-    /// Yes, and also if the node [lags](lag).
+    /// As `Normal`, and a try is also given up if its node [lags](lag). This is for reads of the tree.
     AlsoIfLagging,
-    /// Yes, but a try has all the time: on a slow link, a second copy would only delay the first one.
+    /// As `Normal`, but a try may take the whole time of the call. On a slow link, a second copy of a large request
+    /// would only delay the first one.
     WithoutTryLimit,
-    /// It takes long, or a node would execute it again.
+    /// The request is not repeated once a try may have been executed, because it takes long, or because a node would
+    /// execute it again.
     OnlyIfNotExecuted,
 }
 
-/// A response, and what is known about earlier tries.
+impl Retry {
+    /// Until when the node may work on a try that has `begun` at this time, in a call with this deadline.
+    fn end_of_try(self, target: &Route, begun: Instant, deadline: Instant) -> Instant {
+        match (target, self) {
+            (Route::Remote(_), Retry::Normal | Retry::AlsoIfLagging) => deadline.min(begun + TRY_TIME),
+            _ => deadline,
+        }
+    }
+}
+
+/// The result of a successful call.
 pub(super) struct Answered<T> {
     pub(super) response: T,
     pub(super) body: Bytes,
     /// An earlier try may have been executed too.
     uncertain: bool,
+    /// The node that has responded.
     pub(super) from: Route,
 }
 
+/// What a call remembers from one try to the next.
+#[derive(Default)]
+struct CallProgress {
+    /// Some try may have been executed.
+    uncertain: bool,
+    failed_tries: u32,
+    /// Since when the tries at the current node have failed.
+    failing_since: Option<Instant>,
+    /// Where the next try goes, if the last node has named another one.
+    redirect: Option<Route>,
+}
+
 impl Client {
-    /// A client of nodes without keys. It does not connect yet. `cluster`: the id that the nodes must have; nil: any.
+    /// A client of nodes without certificates. It does not connect yet. `cluster` is the id that the nodes must have;
+    /// nil: any.
     pub fn new(addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<Client, NoAddress> {
         Client::with_keys(addresses, cluster, None)
     }
 
-    /// The same. With keys, the nodes must have keys of the same cluster.
+    /// As [`Client::new`], with an optional certificate. If there is one, the nodes must have certificates of the same
+    /// cluster.
     pub fn with_keys(addresses: Vec<SocketAddr>, cluster: uuid::Uuid, keys: Option<Keys>) -> Result<Client, NoAddress> {
         if addresses.is_empty() {
             return Err(NoAddress);
         }
-        Ok(Client::of(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
+        Ok(Client::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
     }
 
     /// A client of the node in this process.
     pub fn within(server: impl LocalNode) -> Client {
-        Client::of(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
+        Client::from_parts(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
     }
 
-    fn of(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> Client {
+    fn from_parts(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> Client {
         let inner = ClientParts {
             local_node,
             nodes: Mutex::new(Nodes::new(addresses)),
@@ -135,7 +197,7 @@ impl Client {
         Client { inner: Arc::new(inner), holder_session: Arc::default() }
     }
 
-    /// The same connections, for another session.
+    /// A client with the same connections, for another session.
     pub(super) fn for_session(&self) -> Client {
         Client { inner: self.inner.clone(), holder_session: Arc::default() }
     }
@@ -150,39 +212,13 @@ impl Client {
         fs::SessionId(self.holder_session.load(SeqCst))
     }
 
+    /// Wrap a query or a read, so that it does not recall this client's own delegation.
     fn as_holder(&self, request: impl Call) -> Request {
         request.into().with_holder(self.holder_session())
     }
 
-    /// The status of the first node that answers.
-    pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
-        Ok(*self.ask(|_| GetStatus {}, deadline).await?)
-    }
-
-    /// The status of the node at this address. `Err` says why it cannot be asked.
-    pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, NetError> {
-        let refused = |why: String| NetError::Refused { address, why };
-        let request = Request::from(GetStatus {}).message(Bytes::new()).map_err(|e| refused(e.to_string()))?;
-        let (response, _) =
-            self.inner.links.call(Destination { address, node: None, lane: ConnectionKind::Small }, request, deadline).await?;
-        GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
-    }
-
-    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer, or runs an
-    /// earlier release.
-    pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
-        let (nanos, _) = self.ask_at(address, |_| GetClock {}, deadline).await?;
-        Some(Duration::from_nanos(nanos))
-    }
-
-    /// The metrics of the node in use, in the text format of Prometheus. Nodes of earlier releases refuse this as
-    /// [`Refusal::Unsupported`].
-    pub async fn metrics(&self, deadline: Instant) -> Result<String, Failure> {
-        self.ask(|_| GetMetrics {}, deadline).await
-    }
-
-    /// Whether the key of this client is limited to a directory, or to reading.
-    pub fn is_limited(&self) -> bool {
+    /// Whether the certificate of this client is scoped to a directory, or to reading.
+    pub fn is_scoped(&self) -> bool {
         self.inner.links.own.keys.as_ref().and_then(Keys::limit).is_some()
     }
 
@@ -191,9 +227,10 @@ impl Client {
         self.inner.nodes.lock().all()
     }
 
-    /// The directory of the whole tree that is the root for this client.
+    /// The path of the directory that this client sees as its root: `/`, unless its certificate is scoped.
     pub fn scope(&self) -> Vec<u8> {
-        self.inner.links.own.keys.as_ref().and_then(Keys::limit).map_or(b"/".into(), |limit| limit.path.clone())
+        let limit = self.inner.links.own.keys.as_ref().and_then(Keys::limit);
+        limit.map_or(b"/".into(), |limit| limit.path.clone())
     }
 
     /// The node of this process. `None`: this client uses nodes of other processes.
@@ -201,141 +238,40 @@ impl Client {
         self.inner.local_node.as_ref()?.identity().node
     }
 
-    /// The membership as this member knows it. `None`: the member does not answer.
-    pub async fn roster_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Roster> {
-        Some(*self.ask_member(node, address, GetRoster {}, deadline).await?)
+    /// The node that is asked now. `None`: it is in this process.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.inner.nodes.lock().current()
     }
 
-    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer, or runs an earlier
-    /// release.
-    pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
-        self.ask_member(node, address, GetMetrics {}, deadline).await
-    }
+    // --- calls
 
-    /// The newest format of the state that this member reads. `None`: it does not answer, or runs an earlier release.
-    pub async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
-        self.ask_member(node, address, GetFormat {}, deadline).await
-    }
-
-    /// The losses of queued changes that this member knows. `None`: it does not answer, or runs an earlier release.
-    pub async fn losses_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<fs::Loss>> {
-        let query = RunQuery { query: Query::Losses, freshness: Freshness::Nearest, wait_ms: wait_ms(deadline) };
-        crate::ask::typed(self.ask_member(node, address, query, deadline).await?.ok()?).ok()
-    }
-
-    /// The fenced and restarted programs that this member knows. `None`: it does not answer, or runs an earlier release.
-    pub async fn incidents_of(
-        &self,
-        node: NodeId,
-        address: SocketAddr,
-        deadline: Instant,
-    ) -> Option<Vec<fs::Incident>> {
-        let query = RunQuery { query: Query::Incidents, freshness: Freshness::Nearest, wait_ms: wait_ms(deadline) };
-        crate::ask::typed(self.ask_member(node, address, query, deadline).await?.ok()?).ok()
-    }
-
-    /// The mounts, and the changes of the last seconds. `None`: the member does not answer, runs an earlier release, or
-    /// does not tell this key.
-    pub async fn activity_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<fs::Activity> {
-        self.ask_member(node, address, GetActivity {}, deadline).await
-    }
-
-    /// The same from the node in use. Nodes of earlier releases refuse this as [`Refusal::Unsupported`].
-    pub async fn activity(&self, deadline: Instant) -> Result<fs::Activity, Failure> {
-        self.ask(|_| GetActivity {}, deadline).await
-    }
-
-    /// The labels of the mounts that may still use files which were deleted at this place. Not for limited keys.
-    pub async fn users_of_deleted(&self, place: &fs::FormerPlace, deadline: Instant) -> Result<Vec<String>, Failure> {
-        self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
-    }
-
-    /// The files that are open on the mounts which use this member. Takes two seconds. `None`: the member does not answer,
-    /// runs an earlier release, or does not tell this key.
-    pub async fn open_files_at(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<OpenFiles>> {
-        self.ask_member(node, address, ListOpenFiles {}, deadline).await
-    }
-
-    /// Ask one member, once. The node of this process answers through memory.
-    async fn ask_member<C: Call>(
-        &self,
-        node: NodeId,
-        address: SocketAddr,
-        request: C,
-        deadline: Instant,
-    ) -> Option<C::Response> {
-        let target = match &self.inner.local_node {
-            Some(server) if self.node() == Some(node) => Route::Local(server.clone()),
-            _ => Route::Remote(address),
-        };
-        Some(self.try_at(&target, request, &Bytes::new(), deadline).await.ok()?.0)
-    }
-
-    /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`:
-    /// not applied in time, or no longer known there.
-    pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
-        self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
-    }
-
-    /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
-    pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
-        Ok(without_unknown(self.call(None, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await)?.response)
-    }
-
-    /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too
-    /// many are waiting.
-    pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
-        self.ask(|_| StartScrub { repair }, deadline).await
-    }
-
-    /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not
-    /// answer, or runs an earlier release, which does not know this request.
-    pub async fn reaches(
-        &self,
-        address: &NodeAddress,
-        token: uuid::Uuid,
-        deadline: Instant,
-    ) -> Option<Result<(), String>> {
-        let request = TestAddress { node_address: address.clone(), token };
-        self.try_at(&self.target()?, request, &Bytes::new(), deadline).await.ok().map(|(reached, _)| reached)
-    }
-
-    /// Have the leader change the membership. The inner `Err` is a refusal with its reason: nothing was changed.
-    pub async fn change_members(
-        &self,
-        change: MemberChange,
-        deadline: Instant,
-    ) -> Result<Result<MemberChanged, String>, Failure> {
-        let request = |wait_ms| ChangeMembers { change: change.clone(), wait_ms };
-        Ok(self.call(None, Retry::OnlyIfNotExecuted, request, &Bytes::new(), deadline).await?.response)
-    }
-
+    /// Have a command executed. The request already has its session and its sequence number.
     pub(super) async fn submit(
         &self,
         request: &fs::Request,
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
+        // A command that does no harm if it is late names no time, so that it is never refused as late.
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
-        let heard = || self.inner.links.heard.lock().filter(|_| !is_harmless);
-        let submit = |wait_ms| (Submit { request: request.clone(), wait_ms }, heard());
-        let Answered { response, uncertain, .. } = self.call(None, Retry::Normal, submit, body, deadline).await?;
-        let Executed { outcome, uncertain: so_far } = response;
-        Ok(Executed { outcome, uncertain: uncertain || so_far })
+        let build_request = |wait_ms| {
+            let submit = Submit { request: request.clone(), wait_ms };
+            let heard = if is_harmless { None } else { self.heard_time() };
+            (submit, heard)
+        };
+        let Answered { response, uncertain, .. } =
+            self.call(None, Retry::Normal, build_request, body, deadline).await?;
+        Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
     }
 
-    /// Whether the node in use has applied the commands of this client, and finds that the session holds nothing.
-    pub(super) async fn may_idle(&self, session: fs::SessionId) -> bool {
-        let (Some(node), Some(heard)) = (self.address(), *self.inner.links.heard.lock()) else { return false };
-        let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
-        matches!(answer, Some((true, _)))
-    }
-
+    /// Send queued entries of write-behind. `body` is the concatenation of their bodies.
     pub(super) async fn flush(&self, flush: &Flush, body: &Bytes, deadline: Instant) -> Result<fs::Receipt, Failure> {
         let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
-        Ok(*self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?.response?)
+        let answered = self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?;
+        Ok(*answered.response?)
     }
 
+    /// Run a query at any node, without the cache.
     pub(super) async fn query(
         &self,
         query: &Query,
@@ -344,16 +280,16 @@ impl Client {
     ) -> Result<Answer, Failure> {
         let ask = async |freshness| {
             let request = |wait_ms| RunQuery { query: query.clone(), freshness, wait_ms };
-            let answer = self.ask_tree(request, deadline).await.map(|answered| answered.response);
-            answer?.map_err(Failure::Refused)
+            let answer = self.ask_tree(request, deadline).await?.response;
+            answer.map_err(Failure::Refused)
         };
         match ask(freshness).await {
-            Err(failure) if has_always_confirmed(&failure, freshness) => ask(Freshness::Linearizable).await,
+            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
             answer => answer,
         }
     }
 
-    /// At most [`READ_BYTES_MAX`] bytes.
+    /// Read at most [`READ_BYTES_MAX`] bytes of a file at any node, without the cache.
     pub(super) async fn read(
         &self,
         range: FileRange,
@@ -361,54 +297,17 @@ impl Client {
         deadline: Instant,
     ) -> Result<(Head, Bytes), Failure> {
         let ask = async |freshness| {
-            let read = |wait_ms| ReadFile { range, freshness, wait_ms };
-            let Answered { response, body, .. } = self.ask_tree(read, deadline).await?;
+            let request = |wait_ms| ReadFile { range, freshness, wait_ms };
+            let Answered { response, body, .. } = self.ask_tree(request, deadline).await?;
             Ok((response?, body))
         };
         match ask(freshness).await {
-            Err(failure) if has_always_confirmed(&failure, freshness) => ask(Freshness::Linearizable).await,
+            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
             read => read,
         }
     }
 
-    /// The node that is asked now. `None`: it is in this process.
-    pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.inner.nodes.lock().current()
-    }
-
-    /// Tell a node that this client has dropped what entries up to `dropped` touch, and wait for what to drop next.
-    pub(super) async fn renew_lease(
-        &self,
-        node: SocketAddr,
-        client: u64,
-        dropped: Option<u64>,
-    ) -> Result<Renewal, TryError> {
-        let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
-        let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + LEASED_REQUEST_TIME);
-        self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(renewal, _)| renewal)
-    }
-
-    /// Read ahead at one node, once, without delaying small requests.
-    pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
-        let (to, deadline) = (Destination { address: node, node: None, lane: ConnectionKind::Bulk }, Instant::now() + LEASED_REQUEST_TIME);
-        let request = LeasedRead { range, wait_ms: wait_ms(deadline) };
-        let (response, bytes) =
-            self.inner.links.send(to, self.as_holder(request), Bytes::new(), deadline).await.ok()?;
-        Some((LeasedRead::from_response(response).ok()?.ok()?, bytes))
-    }
-
-    /// Ask one node, once.
-    pub(super) async fn ask_at<C: Call>(
-        &self,
-        node: SocketAddr,
-        request: impl FnOnce(u32) -> C,
-        deadline: Instant,
-    ) -> Option<(C::Response, Bytes)> {
-        let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
-        self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
-    }
-
-    /// Ask something that changes nothing.
+    /// Call any node with a request that changes nothing.
     pub(super) async fn ask<C: Call>(
         &self,
         request: impl Fn(u32) -> C,
@@ -417,7 +316,7 @@ impl Client {
         Ok(self.ask_of(None, request, deadline).await?.response)
     }
 
-    /// The same. `only`: no other node can answer.
+    /// As [`Client::ask`], but also returns the body and the node. If `only` is set, all tries go to that node.
     pub(super) async fn ask_of<C: Call>(
         &self,
         only: Option<&Route>,
@@ -427,7 +326,7 @@ impl Client {
         without_unknown(self.call(only, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
-    /// The same for a read of the tree, which every node answers alike.
+    /// As [`Client::ask_of`], for a read of the tree. Every node answers such a read alike, so a lagging node is left.
     pub(super) async fn ask_tree<C: Call>(
         &self,
         request: impl Fn(u32) -> C,
@@ -436,108 +335,143 @@ impl Client {
         without_unknown(self.call(None, Retry::AlsoIfLagging, request, &Bytes::new(), deadline).await)
     }
 
-    /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may
-    /// take.
+    // --- the retry loop
+
+    /// Send a request until a node answers it, or the time is up.
+    ///
+    /// `build_request` builds the request for each try, from the milliseconds that the node may take. If `only` is set,
+    /// all tries go to that node.
     async fn call<C: Call>(
         &self,
         only: Option<&Route>,
         retry: Retry,
-        request: impl Fn(u32) -> C,
+        build_request: impl Fn(u32) -> C,
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        let mut uncertain = false;
-        let mut tries = 0;
-        let mut failing_since = None;
-        let mut redirect = None;
         let may_change_node = only.is_none() && retry != Retry::OnlyIfNotExecuted;
         let is_read = retry == Retry::AlsoIfLagging;
+        let is_large_command = C::IS_COMMAND && ConnectionKind::of(body) == ConnectionKind::Bulk;
+        let mut progress = CallProgress::default();
+
         while Instant::now() < deadline {
             let detour = if is_read { self.detour() } else { None };
-            let target = only.cloned().or_else(|| redirect.take()).or(detour).or_else(|| self.target());
-            let target = target.ok_or(Failure::NoMajority)?;
+            let redirect = progress.redirect.take();
+            let target = only.cloned().or(redirect).or(detour).or_else(|| self.target()).ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
-            let until = match (&target, retry) {
-                (Route::Remote(_), Retry::Normal | Retry::AlsoIfLagging) => deadline.min(begun + TRY_TIME),
-                _ => deadline,
-            };
-            let heard = *self.inner.links.heard.lock();
-            let whole = request(wait_ms(until));
-            // In this order: the caller has lived after the time that the request names.
+            let until = retry.end_of_try(&target, begun, deadline);
+
+            // The caller is checked after the request is built. So it was alive after the time that the request names.
+            let heard = self.heard_time();
+            let request = build_request(wait_ms(until));
             if C::IS_COMMAND && caller::is_gone() {
                 break;
             }
+
             let mut tried = tokio::select! {
                 biased;
-                tried = self.try_at(&target, whole, body, deadline.min(until + GRACE)) => tried,
+                tried = self.try_at(&target, request, body, deadline.min(until + GRACE)) => tried,
                 () = self.falls_silent(&target, body), if may_change_node => Err(TryError::Unknown),
-                // Only once, so that wrong verdicts cannot starve a long read.
-                () = self.falls_behind(&target), if is_read && !uncertain => Err(TryError::Unknown),
+                // This makes the call uncertain, and so happens only once. Wrong results of the test for lag could
+                // otherwise starve a long read.
+                () = self.falls_behind(&target), if is_read && !progress.uncertain => Err(TryError::Unknown),
             };
-            if C::IS_COMMAND && ConnectionKind::of(body) == ConnectionKind::Bulk && self.may_be_late(&tried, heard) {
-                tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;
+            if is_large_command && self.may_be_late(&tried, heard) {
+                tried = Box::pin(self.try_without_body(&target, &build_request, deadline)).await;
             }
+
             match tried {
-                Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
-                Err(TryError::Unreadable { why }) => return Err(Failure::Damaged(why)),
-                Err(TryError::Unsupported) if !uncertain || !C::IS_COMMAND => return Err(Refusal::Unsupported.into()),
-                Err(TryError::Denied) => return Err(Refusal::NotPermitted.into()),
-                // This process is ending, so there is no other try.
-                Err(TryError::Stopped { why }) if matches!(target, Route::Local(_)) => {
-                    return Err(if uncertain { Failure::Unknown } else { Failure::Stopped(why) });
+                Ok((response, body)) => {
+                    return Ok(Answered { response, body, uncertain: progress.uncertain, from: target });
                 }
-                // A try in the remaining time would hardly get its response, and then hide the cause.
-                Err(TryError::Borrowed) if Instant::now() + 2 * RECALL_TIME_MIN >= deadline => {
-                    return Err(if uncertain && C::IS_COMMAND { Failure::Unknown } else { Failure::Borrowed });
-                }
-                // The node has waited, and works. During a longer pause, the holder could borrow again.
-                Err(TryError::Borrowed) => {
-                    failing_since = None;
+                // The node works, and has waited for the holder of a delegation. So stay, and do not lengthen the
+                // pause: during a longer one, the holder could borrow again.
+                Err(TryError::Borrowed) if has_time_for_recall(deadline) => {
+                    progress.failing_since = None;
                     sleep_until((begun + PAUSE_MIN).into()).await;
                     continue;
                 }
-                Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::Remote(address)),
-                Err(TryError::NotLeader { leader: None } | TryError::Late) => {}
-                Err(TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. }) => match &target {
-                    Route::Local(server) => redirect = server.data_node().map(Route::Remote),
-                    Route::Remote(_) => self.leave(&target),
-                },
-                Err(TryError::Unknown | TryError::Unsupported) => uncertain = true,
+                Err(error) => self.handle_error::<C>(error, &target, &mut progress)?,
             }
-            tries += 1;
-            if uncertain && retry == Retry::OnlyIfNotExecuted {
+            if progress.uncertain && retry == Retry::OnlyIfNotExecuted {
                 break;
             }
-            // One failure is no reason to leave a node: it ends a try when it learns of a new leader.
-            let now = Instant::now();
-            let has_used_its_time = now + GRACE >= until && now >= begun + STAY_TIME;
-            let since = *failing_since.get_or_insert(now);
-            if has_used_its_time || now >= since + STAY_TIME {
-                self.leave(&target);
-                failing_since = None;
-            }
-            sleep_until(deadline.min(Instant::now() + pause(tries)).into()).await;
+
+            progress.failed_tries += 1;
+            self.leave_if_failing(&target, begun, until, &mut progress);
+            sleep_until(deadline.min(Instant::now() + pause(progress.failed_tries)).into()).await;
         }
-        Err(if uncertain { Failure::Unknown } else { Failure::NoMajority })
+        Err(if progress.uncertain { Failure::Unknown } else { Failure::NoMajority })
     }
 
-    /// Whether the leader's barrier may have refused a try that began when this client had `heard` of this time.
+    /// Prepare the next try of a call after this error. `Err`: no further try can help, and the call ends with this
+    /// failure.
+    fn handle_error<C: Call>(
+        &self,
+        error: TryError,
+        target: &Route,
+        progress: &mut CallProgress,
+    ) -> Result<(), Failure> {
+        let may_have_changed = progress.uncertain && C::IS_COMMAND;
+        match error {
+            TryError::Unreadable { why } => return Err(Failure::Damaged(why)),
+            TryError::Unsupported if !may_have_changed => return Err(Refusal::Unsupported.into()),
+            TryError::Denied => return Err(Refusal::NotPermitted.into()),
+            // The node of this process has stopped, so this process is ending.
+            TryError::Stopped { why } if matches!(target, Route::Local(_)) => {
+                return Err(if progress.uncertain { Failure::Unknown } else { Failure::Stopped(why) });
+            }
+            // The call has no time left to wait for the delegation again.
+            TryError::Borrowed => return Err(if may_have_changed { Failure::Unknown } else { Failure::Borrowed }),
+
+            TryError::NotLeader { leader: Some((_, address)) } => progress.redirect = Some(Route::Remote(address)),
+            TryError::NotLeader { leader: None } | TryError::Late => {}
+            TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. } => match target {
+                // If the node of this process is a witness, it names a data node.
+                Route::Local(server) => progress.redirect = server.data_node().map(Route::Remote),
+                Route::Remote(_) => self.leave(target),
+            },
+            TryError::Unknown | TryError::Unsupported => progress.uncertain = true,
+        }
+        Ok(())
+    }
+
+    /// After a failed try, which had the time from `begun` to `until`: leave its node if that node hangs or keeps
+    /// failing. One quick failure is no reason to leave, because a healthy node ends a try when it learns of a new
+    /// leader.
+    fn leave_if_failing(&self, target: &Route, begun: Instant, until: Instant, progress: &mut CallProgress) {
+        let now = Instant::now();
+        let has_used_its_time = now + GRACE >= until && now >= begun + STAY_TIME;
+        let failing_since = *progress.failing_since.get_or_insert(now);
+        if has_used_its_time || now >= failing_since + STAY_TIME {
+            self.leave(target);
+            progress.failing_since = None;
+        }
+    }
+
+    /// The newest cluster time that a response has named.
+    fn heard_time(&self) -> Option<fs::ClusterTime> {
+        *self.inner.links.heard.lock()
+    }
+
+    /// Whether the leader may have refused a try as late. That refusal arrives as `NotLeader`, with a cluster time that
+    /// is newer than the one that the client had `heard` of before the try.
     fn may_be_late<T>(&self, tried: &Result<T, TryError>, heard: Option<fs::ClusterTime>) -> bool {
-        matches!(tried, Err(TryError::NotLeader { leader: None })) && *self.inner.links.heard.lock() > heard
+        matches!(tried, Err(TryError::NotLeader { leader: None })) && self.heard_time() > heard
     }
 
     /// Repeat a late command without its body, which the leader has kept. On a slow link, a try with the body could be
-    /// late every time.
+    /// late every time. If this does not succeed, it returns `NotLeader`, after which the call sends the body again.
     async fn try_without_body<C: Call>(
         &self,
         target: &Route,
-        request: impl Fn(u32) -> C,
+        build_request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
         let until = deadline.min(Instant::now() + TRY_TIME);
         for _ in 0..TRIES_WITHOUT_BODY {
-            let heard = *self.inner.links.heard.lock();
-            let request = request(wait_ms(until));
+            let heard = self.heard_time();
+            let request = build_request(wait_ms(until));
             if caller::is_gone() || Instant::now() >= until {
                 break;
             }
@@ -550,7 +484,26 @@ impl Client {
         Err(TryError::NotLeader { leader: None })
     }
 
-    /// Send a request to one node, once.
+    /// The node in use. `None`: the client has no address.
+    fn target(&self) -> Option<Route> {
+        match &self.inner.local_node {
+            Some(server) => Some(Route::Local(server.clone())),
+            None => self.inner.nodes.lock().current().map(Route::Remote),
+        }
+    }
+
+    /// Use the next node instead of this one, for all calls. The node of this process is never left.
+    fn leave(&self, target: &Route) {
+        if let Route::Remote(address) = target {
+            self.inner.nodes.lock().leave(*address);
+            self.inner.node_changed.notify_one();
+            self.end_detour();
+        }
+    }
+
+    // --- single tries
+
+    /// Send a request to one node, once. Returns the response and its body.
     async fn try_at<C: Call>(
         &self,
         target: &Route,
@@ -559,48 +512,94 @@ impl Client {
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
         let request = self.as_holder(request);
-        let (response, body) = match target {
+        let (response, response_body) = match target {
             Route::Local(server) => server.answer_client(request, body.clone()).await,
             Route::Remote(address) => {
                 let to = Destination { address: *address, node: None, lane: ConnectionKind::of(body) };
                 self.inner.links.send(to, request, body.clone(), deadline).await?
             }
         };
-        Ok((C::from_response(response)?, body))
+        Ok((C::from_response(response)?, response_body))
     }
 
-    fn target(&self) -> Option<Route> {
-        match &self.inner.local_node {
-            Some(server) => Some(Route::Local(server.clone())),
-            None => self.inner.nodes.lock().current().map(Route::Remote),
-        }
+    /// Ask one node once, and wait only briefly. `None`: the try has failed.
+    pub(super) async fn ask_at<C: Call>(
+        &self,
+        node: SocketAddr,
+        request: impl FnOnce(u32) -> C,
+        deadline: Instant,
+    ) -> Option<(C::Response, Bytes)> {
+        let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
+        self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
     }
 
-    fn leave(&self, target: &Route) {
-        if let Route::Remote(address) = target {
-            self.inner.nodes.lock().leave(*address);
-            self.inner.node_changed.notify_one();
-            self.end_detour();
-        }
+    /// Whether an idle mount may renew its session seldom: the node in use has applied the commands of this client, and
+    /// finds that the session holds nothing.
+    pub(super) async fn may_idle(&self, session: fs::SessionId) -> bool {
+        let Some(node) = self.address() else { return false };
+        let Some(heard) = self.heard_time() else { return false };
+        let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
+        answer.is_some_and(|(may_idle, _)| may_idle)
+    }
+
+    /// Renew the lease with the number `client`. This tells the node that the cache has dropped what the entries up to
+    /// `dropped` touch, and waits for what to drop next. `None` gives the lease back.
+    pub(super) async fn renew_lease(
+        &self,
+        node: SocketAddr,
+        client: u64,
+        dropped: Option<u64>,
+    ) -> Result<Renewal, TryError> {
+        let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
+        let deadline = Instant::now() + LEASED_REQUEST_TIME;
+        let (renewal, _) = self.inner.links.ask(to, RenewLease { client, dropped }, Bytes::new(), deadline).await?;
+        Ok(renewal)
+    }
+
+    /// Read a range ahead, at the node of the lease. This uses the connection for much data, so that small requests
+    /// need not wait. `None`: the try has failed, or the read was refused.
+    pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
+        let to = Destination { address: node, node: None, lane: ConnectionKind::Bulk };
+        let deadline = Instant::now() + LEASED_REQUEST_TIME;
+        let request = self.as_holder(LeasedRead { range, wait_ms: wait_ms(deadline) });
+        let (response, bytes) = self.inner.links.send(to, request, Bytes::new(), deadline).await.ok()?;
+        let Ok(Ok(head)) = LeasedRead::from_response(response) else { return None };
+        Some((head, bytes))
     }
 }
 
-/// Nodes of earlier releases do not know [`Freshness::Confirmed`], because they always ask a majority.
-fn has_always_confirmed(failure: &Failure, freshness: Freshness) -> bool {
+// Released names.
+#[doc(hidden)]
+impl Client {
+    pub fn is_limited(&self) -> bool {
+        self.is_scoped()
+    }
+}
+
+/// Whether a node of an earlier release has refused [`Freshness::Confirmed`]. Such nodes ask a majority for every
+/// linearizable read, so that freshness is as good.
+fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
     freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
 }
 
-/// The result of a request that changes nothing. It does not matter then whether a try was executed.
+/// Whether a call has time for another try that waits for a delegation. A shorter try would hardly get its response,
+/// and its timeout would then hide the cause.
+fn has_time_for_recall(deadline: Instant) -> bool {
+    Instant::now() + 2 * RECALL_TIME_MIN < deadline
+}
+
+/// For a request that changes nothing: turn `Unknown` into `NoMajority`. It does not matter whether a try was executed.
 fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
 }
 
-/// The pause after so many tries: none, then doubling.
-fn pause(tries: u32) -> Duration {
-    match tries {
-        1 => Duration::ZERO,
-        n => PAUSE_MIN.saturating_mul(1 << (n - 2).min(10)).min(PAUSE_MAX),
+/// The pause after so many failed tries: none after the first one, and then a doubling one.
+fn pause(failed_tries: u32) -> Duration {
+    if failed_tries == 1 {
+        return Duration::ZERO;
     }
+    let doublings = (failed_tries - 2).min(10);
+    PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX)
 }
 
 #[cfg(test)]

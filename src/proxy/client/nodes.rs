@@ -1,8 +1,9 @@
 //! Which node a client asks.
 //!
-//! The first address is the preferred one, usually the node on the client's own machine. When it fails, the client uses
-//! the next address. It returns to the preferred node some seconds later, after that node has answered a query of its
-//! own: a node that hangs with its connections open would otherwise cost each request the time of a try.
+//! The first address is the preferred one, usually the node on the client's own machine. When that node fails, the
+//! client uses the next address. Some seconds later it returns to the preferred node, but only after that node has
+//! answered a test query. Without the test, a node that hangs with its connections open would cost each request the
+//! time of a try.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,16 +12,19 @@ use std::time::{Duration, Instant};
 /// How long after the preferred node has failed it is tested again.
 const TEST_AFTER: Duration = Duration::from_secs(5);
 
+/// The addresses of the nodes that a client can ask, and which of them is in use.
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     /// The addresses that the client was started with.
     given: Vec<SocketAddr>,
+    /// The given addresses and those of the members, in the order in which they are tried.
     addresses: Vec<SocketAddr>,
     /// The position of the address in use; 0: the preferred one.
     at: usize,
     /// When the preferred node failed last, or failed a test.
     failed: Instant,
-    /// The node that was used before the client returned to the preferred one.
+    /// The node that was used before the client returned to the preferred one. It is tried first if the preferred node
+    /// fails again.
     alternative: Option<SocketAddr>,
 }
 
@@ -38,7 +42,7 @@ impl Nodes {
         self.addresses.clone()
     }
 
-    /// Use the next node, unless another request has already left this one.
+    /// Use the next node, unless another request has already left the `failed` node.
     pub(super) fn leave(&mut self, failed: SocketAddr) {
         if self.current() != Some(failed) {
             return;
@@ -47,17 +51,21 @@ impl Nodes {
         if self.at == 0 {
             self.failed = Instant::now();
             let alternative = self.alternative.take();
-            next = self.addresses.iter().position(|address| Some(*address) == alternative).unwrap_or(next);
+            next = alternative.and_then(|address| self.position_of(address)).unwrap_or(next);
         }
         self.at = next;
     }
 
-    /// Use this substitute, unless a request has already left the silent node.
-    pub(super) fn replace(&mut self, silent: SocketAddr, substitute: SocketAddr) {
-        if self.current() == Some(silent) {
-            self.leave(silent);
-            self.at = self.addresses.iter().position(|address| *address == substitute).unwrap_or(self.at);
+    /// Use `substitute`, unless a request has already left the `failed` node.
+    pub(super) fn replace(&mut self, failed: SocketAddr, substitute: SocketAddr) {
+        if self.current() == Some(failed) {
+            self.leave(failed);
+            self.at = self.position_of(substitute).unwrap_or(self.at);
         }
+    }
+
+    fn position_of(&self, address: SocketAddr) -> Option<usize> {
+        self.addresses.iter().position(|known| *known == address)
     }
 
     /// The preferred node, if it is time to test it.
@@ -66,7 +74,7 @@ impl Nodes {
         if is_due { self.addresses.first().copied() } else { None }
     }
 
-    /// The preferred node was tested.
+    /// Take the result of a test of the preferred node. If that node `works`, it is used again.
     pub(super) fn tested(&mut self, node: SocketAddr, works: bool) {
         if works && self.to_test() == Some(node) {
             self.alternative = self.current();
@@ -76,11 +84,12 @@ impl Nodes {
         }
     }
 
-    /// Use the addresses of these members from now on, besides the given ones.
+    /// Use the addresses of these members from now on, besides the given ones. The node in use stays if it is still
+    /// listed.
     pub(super) fn learn(&mut self, members: &BTreeSet<SocketAddr>) {
         let current = self.current();
         self.addresses = in_order(&self.given, members);
-        self.at = self.addresses.iter().position(|address| Some(*address) == current).unwrap_or(0);
+        self.at = current.and_then(|address| self.position_of(address)).unwrap_or(0);
     }
 }
 
@@ -92,16 +101,18 @@ impl Nodes {
     }
 }
 
-/// The given addresses of members, then the other members, then the given addresses that belong to no member (any
-/// more). If no given address belongs to a member, the client reaches the nodes through other addresses than they use
-/// among themselves. Then the given ones come first.
+/// The order in which addresses are tried: the given addresses of members, then the other members, then the given
+/// addresses that belong to no member.
+///
+/// If no given address belongs to a member, the client reaches the nodes through other addresses than they use among
+/// themselves. Then the given addresses come first.
 fn in_order(given: &[SocketAddr], members: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
-    let (current, former): (Vec<_>, Vec<_>) = given.iter().partition(|address| members.contains(address));
-    let learned = members.iter().filter(|address| !given.contains(address));
-    if current.is_empty() {
-        former.into_iter().chain(learned.copied()).collect()
+    let (given_members, given_others): (Vec<_>, Vec<_>) = given.iter().partition(|address| members.contains(address));
+    let learned = members.iter().filter(|address| !given.contains(address)).copied();
+    if given_members.is_empty() {
+        given_others.into_iter().chain(learned).collect()
     } else {
-        current.into_iter().chain(learned.copied()).chain(former).collect()
+        given_members.into_iter().chain(learned).chain(given_others).collect()
     }
 }
 

@@ -1,4 +1,12 @@
-//! How a client with a lease reads a file: from its [cache](super::contents), or else from the node of the lease.
+//! How a client with a lease reads a file. The first of these sources that has the bytes serves the read:
+//!
+//! 1. the [cache](super::contents);
+//! 2. the cache again, after the [read-ahead](super::ahead) that is in flight for these bytes;
+//! 3. the node's current state, if an own write is in flight and these bytes are known to be unchanged;
+//! 4. a linearizable read at the node of the lease.
+//!
+//! For example, a database has written page 7 and reads page 3 before the write has its reply. A linearizable read
+//! would wait at the node until the write is durable. But no change has touched page 3, so step 3 gets it at once.
 
 use super::Client;
 use super::cache::Cache;
@@ -13,7 +21,8 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 
 impl Client {
-    /// `None`: there is no lease, or the file is too busy.
+    /// Read a range under the lease. `None`: there is no lease, or its node has not sent the whole range, for example
+    /// because the file changes too often. The caller must then read without the lease.
     pub(crate) async fn read_with_lease(
         &self,
         cache: &Arc<Cache>,
@@ -22,30 +31,33 @@ impl Client {
         deadline: Instant,
     ) -> Option<Result<(Head, Bytes), Refusal>> {
         let mut read = cache.read(range, needs);
-        if read.is_none()
-            && let fetches = cache.ahead.fetches(range)
-            && !fetches.is_empty()
-        {
-            let _ = timeout_at(deadline.into(), join_all(fetches)).await;
-            read = cache.read(range, needs);
-            if read.is_none() {
-                cache.ahead.forget(range);
+        if read.is_none() {
+            let fetches = cache.ahead.fetches(range);
+            if !fetches.is_empty() {
+                let _ = timeout_at(deadline.into(), join_all(fetches)).await;
+                read = cache.read(range, needs);
+                if read.is_none() {
+                    cache.ahead.forget(range);
+                }
             }
         }
+
+        // The next two futures are boxed because they are large, and a read from memory does not need them.
         if read.is_none() && needs == Needs::Bytes {
-            // Boxed, as below: a read from memory does not need this large future.
             read = Box::pin(self.fetch_unchanged(cache, range, deadline)).await;
         }
-        let read = match read {
+        let result = match read {
             Some(read) => Ok(read),
             None => Box::pin(self.fetch(cache, range, deadline)).await?,
         };
-        if let Ok((head, _)) = &read {
+
+        if let Ok((head, _)) = &result {
             cache.ahead.follow(range, head.size, |window| self.fetch_window(cache, window, needs));
         }
-        Some(read)
+        Some(result)
     }
 
+    /// Read a range at the node of the lease, perhaps with the bytes around it, and cache what the node allows.
     async fn fetch(
         &self,
         cache: &Cache,
@@ -54,8 +66,8 @@ impl Client {
     ) -> Option<Result<(Head, Bytes), Refusal>> {
         let fill = cache.begin_fill()?;
         let fetched = cache.range_to_fetch(range);
-        let ask = |wait_ms| LeasedRead { range: fetched, wait_ms };
-        let (leased, bytes) = self.ask_at(fill.node, ask, deadline).await?;
+        let request = |wait_ms| LeasedRead { range: fetched, wait_ms };
+        let (leased, bytes) = self.ask_at(fill.node, request, deadline).await?;
         let LeasedHead { head, dependencies } = match leased {
             Ok(leased) => leased,
             Err(Refusal::VersionMismatch { .. }) => return None,
@@ -65,37 +77,44 @@ impl Client {
             cache.keep_bytes(fill, fetched, head, &bytes, &dependencies);
         }
         let part = part_of(&bytes, fetched, range);
-        // A node sends a limited number of bytes at once.
+        // The part may be incomplete, because one response has a limited size.
         (part.len() == range.bytes_in(head)).then_some(Ok((head, part)))
     }
 
-    /// Fetch bytes beside a write in flight. For [`Client::fetch`], the node would wait until that write is durable. But
-    /// bytes that have not changed since a [`Baseline`] are right in every later state.
+    /// Fetch bytes of a file while an own write to other bytes is in flight. [`Client::fetch`] would wait until that
+    /// write is durable. But bytes that have not changed since a [`Baseline`] are the same in every later state, so any
+    /// such state can answer. `None`: there is no baseline, or the node has not sent the whole range.
     async fn fetch_unchanged(&self, cache: &Cache, range: FileRange, deadline: Instant) -> Option<(Head, Bytes)> {
         let Baseline { fill, version, dependencies } = cache.baseline(range)?;
         let fetched = cache.range_to_fetch(range);
-        let ask = |wait_ms| ReadFile { range: fetched, freshness: Freshness::Nearest, wait_ms };
-        let (head, bytes) = self.ask_at(fill.node, ask, deadline).await?;
-        // A node that has just restarted may have an earlier state.
-        let head = head.ok().filter(|head| head.version >= version)?;
+        let request = |wait_ms| ReadFile { range: fetched, freshness: Freshness::Nearest, wait_ms };
+        let (answer, bytes) = self.ask_at(fill.node, request, deadline).await?;
+        // A node that has just restarted may have a state from before the baseline.
+        let head = answer.ok().filter(|head| head.version >= version)?;
         cache.keep_bytes(fill, fetched, head, &bytes, &dependencies);
         let part = part_of(&bytes, fetched, range);
         (part.len() == range.length as usize).then_some((head, part))
     }
 
-    /// Start to read a window into the cache. `None`: it is kept already, or there is no lease.
+    /// Start to read a window ahead into the cache. `None`: the window is cached already, or there is no lease.
     fn fetch_window(&self, cache: &Arc<Cache>, window: FileRange, needs: Needs) -> Option<BoxFuture<'static, ()>> {
-        let fill = cache.begin_fill().filter(|_| !cache.has_byte(window.ino, window.offset, needs))?;
-        let (client, cache) = (self.clone(), cache.clone());
+        let fill = cache.begin_fill()?;
+        if cache.has_byte(window.ino, window.offset, needs) {
+            return None;
+        }
+        let client = self.clone();
+        let cache = cache.clone();
         let task = tokio::spawn(async move {
-            let (LeasedHead { head, dependencies }, bytes) = client.read_ahead(fill.node, window).await?;
-            dependencies.map(|dependencies| cache.keep_bytes(fill, window, head, &bytes, &dependencies))
+            let fetched = client.read_ahead(fill.node, window).await;
+            if let Some((LeasedHead { head, dependencies: Some(dependencies) }, bytes)) = fetched {
+                cache.keep_bytes(fill, window, head, &bytes, &dependencies);
+            }
         });
         Some(task.map(drop).boxed())
     }
 }
 
-/// What the response for the range `fetched` has of the range `wanted`.
+/// The bytes of the range `wanted`, as far as they are among the `bytes` that were read for the range `fetched`.
 fn part_of(bytes: &Bytes, fetched: FileRange, wanted: FileRange) -> Bytes {
     let position = |offset: u64| (offset - fetched.offset).min(bytes.len() as u64) as usize;
     bytes.slice(position(wanted.offset)..position(wanted.end()))

@@ -1,4 +1,4 @@
-//! The tree as of one log entry, while others continue to change it.
+//! A view: the tree as of one log entry, while other clients continue to change it. A backup reads from a view.
 //!
 //! One node keeps that state for the client ([`keelfs_protocol::KeepView`]), so only this node can answer. It
 //! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
@@ -9,10 +9,11 @@ use keelfs_fs::{Answer, Ino, LogIndex, Query, Refusal};
 use keelfs_protocol::{EndView, Failure, FileRange, QueryView, ReadView};
 use std::time::{Duration, Instant};
 
-/// How long the end of a view may take. Without it, the node ends the view later.
+/// How long the request to end a view may take. If it fails, the node ends the view later by itself.
 const END_TIME: Duration = Duration::from_secs(1);
 
-/// A state that a node keeps. All calls are refused as `SessionEnded` once it no longer does.
+/// A state that a node keeps for this client. Once the node has ended the view, all calls are refused as
+/// `SessionEnded`.
 pub struct View {
     pub(crate) client: Client,
     pub(crate) node: Route,
@@ -34,13 +35,16 @@ impl View {
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let mut bytes = BytesMut::new();
         loop {
-            let range = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
-            let read = |wait_ms| ReadView { at: self.at, range, wait_ms };
-            let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), read, deadline).await?;
-            let missing = range.bytes_in(response?);
-            if body.len() > missing || (body.is_empty() && missing > 0) {
+            let rest = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
+            let request = |wait_ms| ReadView { at: self.at, range: rest, wait_ms };
+            let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), request, deadline).await?;
+
+            let missing = rest.bytes_in(response?);
+            let makes_no_progress = body.is_empty() && missing > 0;
+            if body.len() > missing || makes_no_progress {
                 return Err(Failure::Damaged(format!("got {} bytes instead of {missing}", body.len())));
             }
+            // If the first response has everything, no copy is needed.
             if bytes.is_empty() && body.len() == missing {
                 return Ok(body);
             }
@@ -51,7 +55,7 @@ impl View {
         }
     }
 
-    /// Keep the view although nothing is read from it.
+    /// Keep the view alive although nothing is read from it. Fails only if the node says that the view has ended.
     pub async fn renew(&self, deadline: Instant) -> Result<(), Failure> {
         match self.query(Query::Usage, deadline).await {
             Err(ended @ Failure::Refused(Refusal::SessionEnded)) => Err(ended),
@@ -59,7 +63,7 @@ impl View {
         }
     }
 
-    /// The state is no longer needed.
+    /// Tell the node that the view is no longer needed.
     pub async fn end(&self) {
         let end = |_| EndView { at: self.at };
         let _ = self.client.ask_of(Some(&self.node), end, Instant::now() + END_TIME).await;

@@ -1,4 +1,7 @@
-//! The session that a proxy has now: opened when needed, and again after its end.
+//! The session that a proxy has now.
+//!
+//! The first command opens a session. If the cluster ends that session, for example after a long partition, the next
+//! command opens a new one. A proxy has at most one session at a time, and none after it was closed.
 
 use super::Session;
 use crate::ask::typed;
@@ -28,12 +31,14 @@ pub(crate) struct CurrentSession {
     opening: tokio::sync::Mutex<()>,
 }
 
+/// Whether a proxy has a session.
 #[derive(Clone, Default)]
 pub(crate) enum SessionState {
-    /// No command has needed one.
+    /// No command has needed a session yet.
     #[default]
     Never,
     Live(Arc<Session>),
+    /// The last session has ended, and no new one is open yet.
     Ended,
     /// The proxy is closed.
     Closed,
@@ -51,9 +56,11 @@ impl CurrentSession {
             return Ok(session);
         }
         let _opening = timeout_at(deadline.into(), self.opening.lock()).await.map_err(|_| Failure::NoMajority)?;
+        // Another call may have opened a session while this one waited for the lock.
         if let Some(session) = self.live()? {
             return Ok(session);
         }
+
         let session = self.open(deadline).await?;
         tracing::info!("opened session {}", session.id.0);
         self.register_mount(&session).await;
@@ -70,23 +77,27 @@ impl CurrentSession {
         let request = Request::sessionless(Command::OpenSession { label: self.label.clone() });
         match self.client.submit(&request, &Bytes::new(), deadline).await {
             Ok(Executed { outcome, .. }) => typed(outcome?).map(Session::new),
-            // The command that needs the session has not been sent.
+            // Perhaps a session was opened, but the command that needs it has certainly not been sent.
             Err(Failure::Unknown) => Err(Failure::NoMajority),
             Err(failure) => Err(failure),
         }
     }
 
-    /// Does nothing unless this is a mount that has not registered. A cluster refuses the request until its upgrade is
-    /// complete, so each sign of life repeats the request.
+    /// Tell the cluster that this session belongs to a mount. Does nothing for other proxies, or after a success. A
+    /// cluster refuses the command until its upgrade is complete, so this is called again after each renewal.
     pub(crate) async fn register_mount(&self, session: &Arc<Session>) {
-        let Some(profile) = self.mount.get().filter(|_| !session.is_registered.load(Relaxed)) else { return };
+        let Some(profile) = self.mount.get() else { return };
+        if session.is_registered.load(Relaxed) {
+            return;
+        }
+
         let deadline = Instant::now() + REGISTRATION_TIME;
-        let Some(guard) = session.begin(deadline).await else { return };
-        let request = guard.request(Credentials::default(), Command::RegisterMount(profile.clone()));
+        let Some(sequence) = session.begin(deadline).await else { return };
+        let request = sequence.request(Credentials::default(), Command::RegisterMount(profile.clone()));
         let executed = self.client.submit(&request, &Bytes::new(), deadline).await;
         session.is_registered.store(matches!(executed, Ok(Executed { outcome: Ok(_), .. })), Relaxed);
-        // A late copy can undo no other command.
-        guard.settle();
+        // The number counts as settled even if the outcome is unknown: a late registration can undo no other command.
+        sequence.settle();
     }
 
     pub(crate) fn state(&self) -> SessionState {
@@ -101,7 +112,7 @@ impl CurrentSession {
         }
     }
 
-    /// The cluster has ended this session.
+    /// Record that this session has ended, unless that is known already. `open_inodes` is for the error message.
     pub(crate) fn ended(&self, session: &Session, open_inodes: usize) {
         let mut state = self.state.lock();
         if matches!(&*state, SessionState::Live(live) if live.id == session.id) {
@@ -114,7 +125,7 @@ impl CurrentSession {
         }
     }
 
-    /// Have no session from now on. Returns the live one.
+    /// Open no more sessions. Returns the live session, if there is one.
     pub(crate) fn close(&self) -> Option<Arc<Session>> {
         match std::mem::replace(&mut *self.state.lock(), SessionState::Closed) {
             SessionState::Live(session) => Some(session),

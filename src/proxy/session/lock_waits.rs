@@ -1,7 +1,12 @@
-//! Tells those who wait for locks when to ask for the result.
+//! Wakes the callers that wait for locks, when it is time to ask whether they have got them.
 //!
-//! One request for each session follows the list of its waits at the nearest node. A waiter sleeps while it is listed,
-//! so neither other waiters nor other changes cost it anything. The list may be stale, and proves no grant.
+//! A lock request that cannot be granted waits in a queue of the state machine. Its caller must find out when the wait
+//! is over, and polling would cost a query for each waiter after each change. So one task for each session follows the
+//! list of that session's waiting requests at the nearest node (`AwaitLocks`). A waiter sleeps while its request is in
+//! that list, so other waiters and other changes cost it nothing.
+//!
+//! The list may be stale, and a request also leaves it for other reasons than a grant. So a waiter that wakes up must
+//! still ask the cluster.
 
 use crate::client::Client;
 use keelfs_fs::{LockWait, SessionId};
@@ -13,40 +18,59 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
-/// How long a node keeps a request. The next one goes to the node that the client uses by then.
+/// How long a node waits for a change of the list. The next request goes to the node that the client uses by then.
 const WAIT_MS: u32 = 2000;
+/// How long one request for the list may take, with its retries.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// A node reserves memory for the longest list that a request allows. After a full list, the next request allows more.
+/// A request allows a list of twice the last length, plus this many waits. It does not allow any length, because a node
+/// reserves memory for the longest list that the request allows.
 const SPARE_WAITS: usize = 64;
-/// A waiter that is not listed asks after these pauses. Its wait may have ended before the node saw it, or the node is of
-/// an earlier release.
+/// A waiter that is not in the list wakes up after a pause, which doubles from the shortest to the longest. Its wait
+/// may have ended before the node saw it, or the node may be of an earlier release, which has no such lists.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-type List = watch::Sender<BTreeSet<LockWait>>;
+/// Publishes the waiting requests of one session to its waiters.
+type WaitList = watch::Sender<BTreeSet<LockWait>>;
 
+/// The lists that are being followed, one for each session with waiters.
 #[derive(Clone, Default)]
-pub struct LockWaits(Arc<Mutex<BTreeMap<SessionId, List>>>);
+pub struct LockWaits {
+    lists: Arc<Mutex<BTreeMap<SessionId, WaitList>>>,
+}
 
+/// The caller of one waiting lock request.
 pub struct LockWaiter {
     wait: LockWait,
     list: watch::Receiver<BTreeSet<LockWait>>,
+    /// How long the next [`LockWaiter::turn`] waits for the request to appear in the list.
     pause: Duration,
 }
 
 impl LockWaits {
+    /// A waiter for this request. The first waiter of a session starts the task that follows the session's list.
     pub fn waiter(&self, client: &Client, session: SessionId, wait: LockWait) -> LockWaiter {
-        let begin = || {
-            let list = List::default();
-            tokio::spawn(self.clone().follow(client.clone(), session, list.clone()));
-            list
-        };
-        LockWaiter { wait, list: self.0.lock().entry(session).or_insert_with(begin).subscribe(), pause: PAUSE_MIN }
+        let mut lists = self.lists.lock();
+        let list = lists.entry(session).or_insert_with(|| self.start_following(client, session));
+        LockWaiter { wait, list: list.subscribe(), pause: PAUSE_MIN }
     }
 
-    async fn follow(self, client: Client, session: SessionId, list: List) {
+    fn start_following(&self, client: &Client, session: SessionId) -> WaitList {
+        let list = WaitList::default();
+        tokio::spawn(self.clone().follow(client.clone(), session, list.clone()));
+        list
+    }
+
+    /// Keep the list up to date, as long as it has waiters.
+    async fn follow(self, client: Client, session: SessionId, list: WaitList) {
+        // The hash of the list that the waiters know.
         let mut seen = 0;
-        while !self.end_if_unused(session, &list) {
+        loop {
+            let has_ended = self.end_if_unused(session, &list);
+            if has_ended {
+                return;
+            }
+
             let count_max = u16::try_from(2 * list.borrow().len() + SPARE_WAITS).unwrap_or(u16::MAX);
             let request = |wait_ms: u32| AwaitLocks { session, seen, count_max, wait_ms: wait_ms.min(WAIT_MS) };
             let deadline = Instant::now() + REQUEST_TIME;
@@ -56,8 +80,9 @@ impl LockWaits {
                     seen = hash;
                     list.send_replace(waits.into_iter().collect());
                 }
-                // The waiters would get no answer either.
+                // The waiters keep sleeping, because their own queries would get no answer either.
                 Err(Failure::NoMajority) => sleep_until(deadline.into()).await,
+                // No list is available. With an empty list, each waiter polls by itself.
                 Err(_) => {
                     seen = 0;
                     list.send_replace(BTreeSet::new());
@@ -67,16 +92,21 @@ impl LockWaits {
         }
     }
 
-    fn end_if_unused(&self, session: SessionId, list: &List) -> bool {
-        let mut lists = self.0.lock();
-        list.is_closed() && lists.remove(&session).is_some()
+    /// Remove the list of this session if it has no waiters. Returns whether it was removed.
+    fn end_if_unused(&self, session: SessionId, list: &WaitList) -> bool {
+        let mut lists = self.lists.lock();
+        if !list.is_closed() {
+            return false;
+        }
+        lists.remove(&session).is_some()
     }
 }
 
 impl LockWaiter {
-    /// Returns when the wait may have ended.
+    /// Sleep until the wait may have ended.
     pub async fn turn(&mut self) {
         let LockWaiter { wait, list, pause } = self;
+        // Give the request some time to appear in the list, and then sleep as long as it is there.
         let _ = timeout(*pause, list.wait_for(|waits| waits.contains(wait))).await;
         *pause = PAUSE_MAX.min(*pause * 2);
         let _ = list.wait_for(|waits| !waits.contains(wait)).await;

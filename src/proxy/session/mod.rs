@@ -1,12 +1,22 @@
-//! The client's side of a session: the sequence numbers of its requests.
+//! The client's side of a session. This file has the sequence numbers of its commands.
 //!
-//! `first_outstanding` is the lowest number that is neither settled nor given up. Each request contains it, so that the
-//! cluster can delete the replies below it. A number is given up when its caller stops waiting. As soon as all lower
-//! numbers are done too, the cluster refuses a late copy of that request (`GivenUp`). A command that an older one could
-//! undo waits for that moment ([`Session::wait_past_given_up`]).
+//! A client may send a command several times. The cluster recognizes a repetition by the session and the sequence
+//! number, and answers it with the stored reply. A number is *outstanding* until one of two things happens:
+//!
+//! * It is *settled*: the client knows that the command was executed, or certainly will not be.
+//! * It is *given up*: the caller stops waiting while the outcome is unknown.
+//!
+//! Each request also carries the lowest outstanding number, `first_outstanding`. The cluster deletes the replies below
+//! that number, and refuses late copies of these commands (`GivenUp`). For example, the command 7 is in flight, and the
+//! caller of the unlock 8 gives up. As long as 7 is outstanding, a late copy of 8 can still be executed, and could
+//! release a lock that the program acquires later. So a new lock command waits until `first_outstanding` is above 8
+//! ([`Session::wait_past_given_up`]).
 //!
 //! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in
 //! between.
+//!
+//! `current` opens sessions, `shared` submits a command in a session, and `keepalive` renews it. `opens` counts the
+//! inodes that the session uses, and `lock_waits` follows its waiting lock requests.
 
 pub mod current;
 pub mod keepalive;
@@ -30,6 +40,7 @@ const WINDOW_MAX: u64 = SESSION_OUTSTANDING_MAX as u64 / 2;
 /// The sequence numbers of one session.
 #[derive(Debug)]
 struct SequenceWindow {
+    /// The number for the next command.
     next: u64,
     outstanding: BTreeSet<u64>,
     /// The highest number that was given up; 0: none.
@@ -45,7 +56,7 @@ impl SequenceWindow {
         self.outstanding.first().copied().unwrap_or(self.next)
     }
 
-    /// The next number, unless the window is full.
+    /// Take the next number. `None`: the window is full.
     fn begin(&mut self) -> Option<u64> {
         if self.next - self.first_outstanding() >= WINDOW_MAX {
             return None;
@@ -56,6 +67,7 @@ impl SequenceWindow {
         Some(sequence)
     }
 
+    /// The number is no longer outstanding. Unless it is `settled`, it is given up.
     fn finish(&mut self, sequence: u64, settled: bool) {
         self.outstanding.remove(&sequence);
         if !settled {
@@ -68,12 +80,14 @@ impl SequenceWindow {
 pub(super) struct Session {
     pub(super) id: SessionId,
     window: Mutex<SequenceWindow>,
+    /// Notified whenever a number stops being outstanding.
     window_moved: Notify,
-    /// The session was alive after this time since the boot.
+    /// When the last successful command was sent, as the time since the boot. The session was alive after that time.
     pub(super) confirmed: Mutex<std::time::Duration>,
     /// The cluster knows that this is the session of a mount.
     pub(super) is_registered: AtomicBool,
-    /// Held by the first request that waits for a number. Thousands may wait, and each number is for one of them.
+    /// Held by the first command that waits for a number. The others queue for this lock, so that a free number does
+    /// not wake thousands of them.
     front: tokio::sync::Mutex<()>,
 }
 
@@ -89,12 +103,13 @@ impl Session {
         })
     }
 
-    /// Take a sequence number, waiting until the window has space. `None`: not in time.
+    /// Take a sequence number, waiting until the window has space. `None`: the deadline has passed.
     pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<SequenceGuard> {
         let _front = timeout_at(deadline.into(), self.front.lock()).await.ok()?;
         loop {
             let window_moved = self.window_moved.notified();
-            if let Some(guard) = self.try_begin() {
+            let begun = self.try_begin();
+            if let Some(guard) = begun {
                 return Some(guard);
             }
             timeout_at(deadline.into(), window_moved).await.ok()?;
@@ -112,7 +127,8 @@ impl Session {
         Some(SequenceGuard { session: self.clone(), sequence: Sequence(sequence), first_outstanding, settled: false })
     }
 
-    /// Wait until no command that has been given up so far can be executed after a later one. `None`: not in time.
+    /// Wait until `first_outstanding` is above all numbers that were given up so far. Then none of those commands can
+    /// be executed after the next command. `None`: the deadline has passed.
     pub(super) async fn wait_past_given_up(&self, deadline: Instant) -> Option<()> {
         let given_up = self.window.lock().given_up;
         loop {
@@ -125,7 +141,7 @@ impl Session {
     }
 }
 
-/// A sequence number in use. Dropping it gives the number up, unless it is settled.
+/// An outstanding sequence number. Dropping the guard gives the number up, unless [`SequenceGuard::settle`] was called.
 pub(super) struct SequenceGuard {
     session: Arc<Session>,
     sequence: Sequence,
@@ -134,11 +150,12 @@ pub(super) struct SequenceGuard {
 }
 
 impl SequenceGuard {
-    /// The request was executed, or certainly will not be.
+    /// Release the number of a command that was executed, or certainly will not be.
     pub(super) fn settle(mut self) {
         self.settled = true;
     }
 
+    /// The request for a command with this sequence number.
     pub(super) fn request(&self, credentials: Credentials, command: Command) -> Request {
         let SequenceGuard { session, sequence, first_outstanding, .. } = self;
         Request {

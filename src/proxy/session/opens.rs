@@ -1,28 +1,34 @@
 //! The inodes in use through this proxy, so that an unlinked file exists as long as a program uses it.
 //!
-//! The cluster asks each session about each orphan. The answer "not in use here" is final, because the last such answer
-//! frees the file's space. So answering and opening use the same lock, and an inode cannot be opened here after that
-//! answer.
+//! An inode without a name is an *orphan*. The cluster does not know who has it open, and so asks each session. A
+//! report that an orphan is unused here is final, because the last such report frees the file's space. For example, a
+//! program has looked a file up, another mount unlinks the file, and this session reports it as unused. The program's
+//! `open` must now fail. So reporting and opening use the same lock, and a reported inode cannot be opened here any
+//! more.
 
 use keelfs_fs::Ino;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The most answers that are remembered. Only an open that races with an answer needs them, so old ones can be dropped.
-const ANSWERED_MAX: usize = 65_536;
+/// The most reported orphans that are remembered. Only an open that races with the report needs them, so old ones can
+/// be forgotten.
+const REPORTED_MAX: usize = 65_536;
 
 #[derive(Default)]
 pub(crate) struct OpenInodes {
+    /// The number of uses of each inode.
     counts: BTreeMap<Ino, u32>,
-    /// The orphans among these that the cluster has asked about since the last call of [`OpenInodes::asked`].
-    asked: BTreeSet<Ino>,
-    answered: BTreeSet<Ino>,
-    oldest_answers: VecDeque<Ino>,
+    /// The inodes in use that the cluster has asked about since the last [`OpenInodes::take_used_orphans`].
+    used_orphans: BTreeSet<Ino>,
+    /// The orphans that were reported as unused.
+    reported: BTreeSet<Ino>,
+    /// The same inodes as in `reported`, the oldest report first.
+    report_order: VecDeque<Ino>,
 }
 
 impl OpenInodes {
-    /// Count a use. `false`: this orphan was reported as not in use, so it counts as deleted.
+    /// Count a use. `false`: this orphan was reported as unused, so it counts as deleted.
     pub(crate) fn opened(&mut self, ino: Ino) -> bool {
-        if self.answered.contains(&ino) {
+        if self.reported.contains(&ino) {
             return false;
         }
         *self.counts.entry(ino).or_default() += 1;
@@ -34,31 +40,32 @@ impl OpenInodes {
             *count -= 1;
             if *count == 0 {
                 self.counts.remove(&ino);
-                self.asked.remove(&ino);
+                self.used_orphans.remove(&ino);
             }
         }
     }
 
-    /// The orphans that are not in use here. From now on they cannot be opened here.
+    /// The cluster asks about these orphans. Returns those to report as unused. From now on they cannot be opened here.
     pub(crate) fn answer(&mut self, orphans: Vec<Ino>) -> Vec<Ino> {
-        let (held, closed): (Vec<Ino>, Vec<Ino>) = orphans.into_iter().partition(|ino| self.counts.contains_key(ino));
-        self.asked.extend(held);
-        for ino in &closed {
-            if self.answered.insert(*ino) {
-                self.oldest_answers.push_back(*ino);
+        let (used, unused): (Vec<Ino>, Vec<Ino>) = orphans.into_iter().partition(|ino| self.counts.contains_key(ino));
+        self.used_orphans.extend(used);
+        for ino in &unused {
+            let is_new = self.reported.insert(*ino);
+            if is_new {
+                self.report_order.push_back(*ino);
             }
         }
-        while self.oldest_answers.len() > ANSWERED_MAX {
-            if let Some(oldest) = self.oldest_answers.pop_front() {
-                self.answered.remove(&oldest);
+        while self.report_order.len() > REPORTED_MAX {
+            if let Some(oldest) = self.report_order.pop_front() {
+                self.reported.remove(&oldest);
             }
         }
-        closed
+        unused
     }
 
     /// The orphans in use that the cluster has asked about since the last call.
-    pub(crate) fn asked(&mut self) -> Vec<Ino> {
-        std::mem::take(&mut self.asked).into_iter().collect()
+    pub(crate) fn take_used_orphans(&mut self) -> Vec<Ino> {
+        std::mem::take(&mut self.used_orphans).into_iter().collect()
     }
 
     /// The number of inodes in use.
@@ -81,11 +88,11 @@ mod tests {
         assert_eq!(opens.answer(vec![held, free]), [free]);
         assert!(!opens.opened(free), "its space may be freed at any time");
         assert!(opens.opened(held));
-        assert_eq!((opens.asked(), opens.asked()), (vec![held], vec![]));
+        assert_eq!((opens.take_used_orphans(), opens.take_used_orphans()), (vec![held], vec![]));
         opens.answer(vec![held]);
         opens.closed(held);
         opens.closed(held);
-        assert_eq!(opens.asked(), [], "it is no longer in use");
+        assert_eq!(opens.take_used_orphans(), [], "it is no longer in use");
         assert_eq!((opens.answer(vec![held]), opens.len()), (vec![held], 0));
     }
 }

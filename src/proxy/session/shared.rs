@@ -1,5 +1,16 @@
 //! The parts of a proxy, and how it submits a command in its session.
+//!
+//! For example, a program writes to a file. The proxy takes a sequence number, drops what the write touches from its
+//! cache, and lets the [`Client`] send the command until there is a result. Then the proxy must decide what that result
+//! proves. A refusal usually proves that nothing was changed, but not if an earlier try may have been executed
+//! ([`ProxyParts::interpret`]).
+//!
+//! Invariants:
+//!
+//! * A command is repeated in a new session only if the former session has certainly not executed it.
+//! * A command counts as settled only if it was executed, or certainly will not be.
 
+use super::Session;
 use super::current::CurrentSession;
 use super::opens::OpenInodes;
 use crate::client::Client;
@@ -19,48 +30,49 @@ use tokio::time::timeout_at;
 
 /// The most bytes of commands that one proxy has in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
-/// What a command counts for, in addition to its body.
+/// The bytes that each command in flight counts for, in addition to its body.
 const COMMAND_BYTES: usize = 1024;
 
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
 
+/// What the clones of a proxy and its background tasks share.
 pub(crate) struct ProxyParts {
     pub(crate) client: Client,
     pub(crate) current: CurrentSession,
     pub(crate) opens: Mutex<OpenInodes>,
-    /// Set if this proxy keeps answers.
+    /// Set if this proxy caches answers.
     pub(crate) cache: OnceLock<Arc<Cache>>,
-    /// The cluster has asked about orphans.
-    pub(crate) asked: Notify,
+    /// Notified when the cluster has asked about orphans.
+    pub(crate) orphans_asked: Notify,
     /// Set for a mount: lists the files that its programs have open.
     pub(crate) open_files: OnceLock<Box<dyn Fn() -> Vec<Ino> + Send + Sync>>,
+    /// A command returns only when the node in use has applied it, so that stale reads show the command.
     pub(crate) peeks_own_changes: AtomicBool,
-    /// The session may have come to hold something since its last renewal was sent.
+    /// The session may have acquired something, such as a lock, since its last renewal was sent.
     pub(crate) is_active: AtomicBool,
+    /// A command was refused with `NoSpace`.
     pub(crate) has_met_full_disks: AtomicBool,
+    /// One permit for each byte of the commands in flight.
     in_flight: Semaphore,
 }
 
 impl ProxyParts {
     pub(crate) fn new(client: Client, label: &str) -> ProxyParts {
-        let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
-        let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
-        let (open_files, peeks_own_changes) = (OnceLock::new(), AtomicBool::new(false));
-        let is_active = AtomicBool::new(true);
         ProxyParts {
+            current: CurrentSession::new(client.clone(), label),
             client,
-            current,
-            opens,
-            cache,
-            asked,
-            open_files,
-            peeks_own_changes,
-            is_active,
+            opens: Mutex::default(),
+            cache: OnceLock::new(),
+            orphans_asked: Notify::new(),
+            open_files: OnceLock::new(),
+            peeks_own_changes: AtomicBool::new(false),
+            is_active: AtomicBool::new(true),
             has_met_full_disks: AtomicBool::new(false),
-            in_flight,
+            in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX),
         }
     }
 
+    /// Send a command, and wait for its reply. `within`: the only session that may execute the command; `None`: any.
     #[inline(never)]
     pub(crate) fn submit(
         &self,
@@ -75,6 +87,8 @@ impl ProxyParts {
             // Wait for space among the commands in flight.
             let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
             let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::Backlog) };
+
+            // If the session turns out to have ended, submit the command once more, in a new session.
             let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
             match in_session().await? {
                 Some(reply) => Ok(reply),
@@ -83,7 +97,8 @@ impl ProxyParts {
         })
     }
 
-    /// `None`: the session had ended, so the command was not executed and can be submitted again in a new session.
+    /// Submit a command in the current session. `None`: the session had ended, so the command was not executed and can
+    /// be submitted again in a new session.
     async fn submit_in_session(
         &self,
         within: Option<SessionId>,
@@ -99,59 +114,81 @@ impl ProxyParts {
         if is_about_locks(command) {
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
-        let guard = session.begin(deadline).await.ok_or(Failure::Backlog)?;
-        let request = guard.request(credentials, command.clone());
-        let change = self.cache.get().map(|cache| cache.begin_change(&request));
+
+        let sequence = session.begin(deadline).await.ok_or(Failure::Backlog)?;
+        let request = sequence.request(credentials, command.clone());
+        let own_change = self.cache.get().map(|cache| cache.begin_change(&request));
         let sent = since_boot();
         let executed = self.client.submit(&request, body, deadline).await;
+
         if !matches!(command, Command::KeepAlive { .. }) {
             self.is_active.store(true, Relaxed);
         }
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }
-        if let (Some(change), Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed)) =
-            (change, &executed)
-        {
-            change.settle();
+        // If some try may still be executed, the change is dropped without being settled, which ends the lease.
+        let is_every_try_over =
+            matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed));
+        match own_change {
+            Some(change) if is_every_try_over => change.settle(),
+            unsettled => drop(unsettled),
         }
-        let result = match executed {
-            Ok(Executed { outcome: Err(Refusal::SessionEnded), uncertain }) => {
-                self.current.ended(&session, self.opens.lock().len());
-                if uncertain { Err(Failure::Unknown) } else { Ok(None) }
-            }
-            Ok(Executed { outcome: Err(Refusal::SessionEndedBefore), .. }) => {
-                self.current.ended(&session, self.opens.lock().len());
-                Ok(None)
-            }
-            // This comes before the log, and says nothing about an earlier try.
-            Ok(Executed { outcome: Err(Refusal::NoSpace), uncertain: true }) => Err(Failure::Unknown),
-            // So does this refusal for a limited key, if an earlier try has removed a directory of the transaction, or
-            // if the file has left the key's directory since. The caller of a compare-and-swap would repeat its update.
-            Ok(Executed { outcome: Err(Refusal::NoSuchInode), uncertain: true }) if command.delivery().is_swap => {
-                Err(Failure::Unknown)
-            }
-            // The first copy of the request may have been executed.
-            Ok(Executed { outcome: Err(Refusal::GivenUp), .. }) => Err(Failure::Unknown),
-            Ok(Executed { outcome, .. }) => outcome.map(Some).map_err(Failure::Refused),
-            Err(failure) => Err(failure),
-        };
+
+        let result = self.interpret(&session, command, executed);
         if matches!(result, Err(Failure::Refused(Refusal::NoSpace))) {
             self.has_met_full_disks.store(true, Relaxed);
         }
-        // Otherwise the command was executed, or certainly will not be.
-        if !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_))) {
-            guard.settle();
+        let is_outcome_known = !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)));
+        if is_outcome_known {
+            sequence.settle();
         }
+
         let is_visible = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
-        if is_visible && matches!(result, Ok(_) | Err(Failure::Refused(_))) && self.peeks_own_changes.load(Relaxed) {
-            // The node answers when it has applied the command. If none does, the command has still been executed.
+        let has_outcome = matches!(result, Ok(_) | Err(Failure::Refused(_)));
+        if is_visible && has_outcome && self.peeks_own_changes.load(Relaxed) {
+            // A node answers a linearizable query only after it has applied the command. A failure of the query does
+            // not change the command's result.
             let _ = Box::pin(self.client.query(&Query::Usage, Freshness::Linearizable, deadline)).await;
         }
         result
     }
+
+    /// Turn what the last try has returned into the result of [`Self::submit_in_session`], and note the end of the
+    /// session. Some refusals say nothing about an earlier try. If there was an `uncertain` one, the outcome is then
+    /// unknown.
+    fn interpret(
+        &self,
+        session: &Session,
+        command: &Command,
+        executed: Result<Executed, Failure>,
+    ) -> Result<Option<Reply>, Failure> {
+        let Executed { outcome, uncertain } = executed?;
+        match outcome {
+            Err(Refusal::SessionEnded) => {
+                self.current.ended(session, self.opens.lock().len());
+                if uncertain { Err(Failure::Unknown) } else { Ok(None) }
+            }
+            // The cluster still knows the replies of the ended session, and so that no try was executed.
+            Err(Refusal::SessionEndedBefore) => {
+                self.current.ended(session, self.opens.lock().len());
+                Ok(None)
+            }
+            // The leader refuses a command for a lack of space before the log, without looking for a stored reply.
+            Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
+            // The check of a scoped certificate also comes before the log. It fails if an earlier try has removed a
+            // directory of the transaction, or if the file has left the certificate's directory since. After a refusal,
+            // the caller of a compare-and-swap would make its update a second time.
+            Err(Refusal::NoSuchInode) if uncertain && command.delivery().is_swap => Err(Failure::Unknown),
+            // The cluster has deleted the reply for this number. The first copy of the request may have been executed.
+            Err(Refusal::GivenUp) => Err(Failure::Unknown),
+            Err(refusal) => Err(Failure::Refused(refusal)),
+            Ok(reply) => Ok(Some(reply)),
+        }
+    }
 }
 
+/// Whether this is a lock command, whose order with the program's other lock commands matters.
 pub(crate) fn is_about_locks(command: &Command) -> bool {
     command.delivery().if_late == IfLate::UndoesLocks
 }

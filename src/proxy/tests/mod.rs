@@ -380,7 +380,7 @@ async fn a_session_is_kept_alive_although_queries_for_orphans_get_no_response() 
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    // Only a sign of life can change the applied index.
+    // Only a renewal can change the applied index.
     assert!(tokio::time::timeout(Duration::from_nanos(SESSION_TTL_NS), alive).await.is_ok());
 }
 

@@ -1,7 +1,13 @@
 //! The contents of files in the [cache](super::cache), and how much a read fetches.
 //!
-//! A file is kept in pieces. But a database reads single pages all over its files, and would use little of a piece. So
-//! such a read fetches only its own range. That range is kept as it is, because a database repeats its ranges exactly.
+//! A file is cached in aligned *pieces* of 128 KiB, and a miss normally fetches whole pieces. But a database reads
+//! single pages all over its files, and would use little of each piece. So such a read fetches only its own range. That
+//! range is cached as it is, and serves only the same range again, because a database repeats its ranges exactly.
+//!
+//! A change by another client outdates all cached bytes of the file. An own write outdates only the
+//! [blocks that it covers](super::changes). For example, after this client has written the first 4 KiB of a cached
+//! piece, the rest of the piece still serves reads. Only the [`Head`] that was cached with the piece is outdated: it
+//! has the old version, and perhaps the old size.
 
 use super::cache::{Cache, CacheFill, Cached, Key, Lease, Value};
 use bytes::{Bytes, BytesMut};
@@ -14,47 +20,57 @@ const PIECE_BYTES: u64 = 128 << 10;
 /// What must be current in the result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Needs {
-    /// The [`Head`] may lack this client's writes to other parts of the file.
+    /// Only the bytes. The [`Head`] may be from before this client's writes to other parts of the file.
     Bytes,
+    /// The bytes, the version and the size.
     BytesAndHead,
 }
 
 /// An earlier fetch from a file. Since then, only this client has written to the file, and not to the wanted bytes.
 pub(super) struct Baseline {
-    /// With the time of that fetch, so that all later writes outdate their ranges of what is fetched now.
+    /// Has the time of the earlier fetch. New bytes are cached with that time, so that every write since then outdates
+    /// its range of them.
     pub(super) fill: CacheFill,
+    /// The version of the file at the earlier fetch.
     pub(super) version: LogIndex,
     pub(super) dependencies: Arc<[Object]>,
 }
 
 impl Cache {
-    /// Bytes of a file, if all of them are kept. They are of one version: all are valid at the same time.
+    /// A range of a file, if all its bytes are cached. They belong to one version, because all are valid at the same
+    /// time.
     pub(crate) fn read(&self, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let lease = self.valid_lease()?;
-        let exact = || self.part(&lease, &Key::Range(range), range.offset, range, needs);
-        self.read_pieces(&lease, range, needs).or_else(exact)
+        let read_exact_range = || self.read_entry(&lease, &Key::Range(range), range.offset, range, needs);
+        self.read_pieces(&lease, range, needs).or_else(read_exact_range)
     }
 
-    /// `None` also if no write to the file is in flight.
+    /// The baseline for reading this range while an own write to its file is in flight. `None`: there is no such write,
+    /// or no earlier fetch shows that the range is unchanged.
     pub(super) fn baseline(&self, range: FileRange) -> Option<Baseline> {
-        let lease = self.valid_lease().filter(|lease| lease.changes.has_write_in_flight(range.ino))?;
-        let copy = self.at_most_written(&lease, &Key::Head(range.ino))?;
-        let Value::Head(head) = copy.value else { return None };
-        if range.end() > head.size || lease.changes.is_written(range, copy.asked) {
+        let lease = self.valid_lease()?;
+        if !lease.changes.has_write_in_flight(range.ino) {
             return None;
         }
-        let fill = CacheFill { node: lease.node?, asked: copy.asked };
-        Some(Baseline { fill, version: head.version, dependencies: copy.dependencies.clone() })
+        let cached = self.entry_despite_own_writes(&lease, &Key::Head(range.ino))?;
+        let Value::Head(head) = cached.value else { return None };
+        if range.end() > head.size || lease.changes.is_written(range, cached.asked) {
+            return None;
+        }
+        let fill = CacheFill { node: lease.node?, asked: cached.asked };
+        Some(Baseline { fill, version: head.version, dependencies: cached.dependencies.clone() })
     }
 
-    /// Whether the byte of a file at this offset is kept in a piece.
+    /// Whether the byte of a file at this offset is cached in a piece.
     pub(crate) fn has_byte(&self, ino: Ino, offset: u64, needs: Needs) -> bool {
         self.read_first_piece(&self.lease.read(), FileRange { ino, offset, length: 1 }, needs).is_some()
     }
 
+    /// A range from the pieces that it covers. A range within one piece is not copied.
     fn read_pieces(&self, lease: &Lease, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let (head, first) = self.read_first_piece(lease, range, needs)?;
         let Some(mut rest) = rest_after(range, &first, head) else { return Some((head, first)) };
+
         let mut all = BytesMut::with_capacity(range.bytes_in(head));
         all.extend_from_slice(&first);
         loop {
@@ -67,30 +83,40 @@ impl Cache {
         }
     }
 
+    /// The part of a range that lies in the piece in which the range begins.
     fn read_first_piece(&self, lease: &Lease, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let number = range.offset / PIECE_BYTES;
-        self.part(lease, &Key::Piece(range.ino, number), number * PIECE_BYTES, range, needs)
+        self.read_entry(lease, &Key::Piece(range.ino, number), number * PIECE_BYTES, range, needs)
     }
 
-    /// The beginning of a range, from the bytes that are kept under this key. These begin at `start` in the file.
-    fn part(&self, lease: &Lease, key: &Key, start: u64, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
-        let copy = self.at_most_written(lease, key)?;
-        let Value::Bytes(head, bytes) = &copy.value else { return None };
+    /// The beginning of a range, from the bytes that are cached under this key. These bytes begin at `start` in the
+    /// file.
+    fn read_entry(
+        &self,
+        lease: &Lease,
+        key: &Key,
+        start: u64,
+        range: FileRange,
+        needs: Needs,
+    ) -> Option<(Head, Bytes)> {
+        let cached = self.entry_despite_own_writes(lease, key)?;
+        let Value::Bytes(head, bytes) = &cached.value else { return None };
         let position = |offset: u64| (offset - start).min(bytes.len() as u64) as usize;
         let part = bytes.slice(position(range.offset)..position(range.end()));
-        // Any write may have moved the end of the file.
+
+        // A read that is cut short by the end of the file depends on the size, which any write may have changed.
         let finds_end = range.end() > head.size && start + bytes.len() as u64 >= head.size;
         let is_valid = if needs == Needs::BytesAndHead || finds_end {
-            lease.is_current(&copy)
+            lease.is_current(&cached)
         } else {
-            !lease.changes.is_written(FileRange { length: part.len() as u32, ..range }, copy.asked)
+            !lease.changes.is_written(FileRange { length: part.len() as u32, ..range }, cached.asked)
         };
         is_valid.then_some((*head, part))
     }
 
-    /// What is kept under this key, unless more than own writes has changed its file.
-    fn at_most_written(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
-        self.entries.get(key).filter(|copy| lease.changes.are_at_most_written(&copy.dependencies, copy.asked))
+    /// The value for this key, if nothing but own writes has changed its file. The caller must check those writes.
+    fn entry_despite_own_writes(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
+        self.entries.get(key).filter(|cached| lease.changes.are_at_most_written(&cached.dependencies, cached.asked))
     }
 
     /// The range to fetch for a read that the cache cannot answer.
@@ -98,37 +124,53 @@ impl Cache {
         if self.pays_to_fetch_pieces(range) { whole_pieces(range) } else { range }
     }
 
+    /// Whether the program will probably read the rest of the pieces that this range covers. The first rule that
+    /// applies decides.
     fn pays_to_fetch_pieces(&self, range: FileRange) -> bool {
         let lease = self.lease.read();
-        let number = last_piece(range);
-        let has_piece = |number| self.at_most_written(&lease, &Key::Piece(range.ino, number)).is_some();
-        let last_miss = self.at_most_written(&lease, &Key::LastMiss(range.ino, number));
-        match last_miss.as_ref().map(|copy| &copy.value) {
-            _ if u64::from(range.length) >= PIECE_BYTES / 2 => true,
-            // The program reads in sequence.
-            Some(Value::Miss { end, .. }) if *end == range.offset => true,
-            // Only what this client has written since is missing.
-            _ if has_piece(number) => false,
-            // The program begins a file, or comes from the piece before.
-            _ if range.offset <= number * PIECE_BYTES && (number == 0 || has_piece(number - 1)) => true,
-            // No other client has changed the file between two misses, and the piece will stay until the rest is read.
-            Some(Value::Miss { file_bytes, .. }) => *file_bytes <= self.entries.capacity() / 2,
-            _ => false,
+        let piece = last_piece(range);
+        let has_piece = |number| self.entry_despite_own_writes(&lease, &Key::Piece(range.ino, number)).is_some();
+        let last_miss_entry = self.entry_despite_own_writes(&lease, &Key::LastMiss(range.ino, piece));
+        let last_miss = last_miss_entry.as_ref().map(|cached| &cached.value);
+
+        // The read itself is large.
+        if u64::from(range.length) >= PIECE_BYTES / 2 {
+            return true;
         }
+        // The program reads in sequence.
+        if matches!(last_miss, Some(Value::Miss { end, .. }) if *end == range.offset) {
+            return true;
+        }
+        // The piece is cached, and lacks only what this client has written since.
+        if has_piece(piece) {
+            return false;
+        }
+        // The program begins a file, or comes from the previous piece.
+        let covers_start_of_piece = range.offset <= piece * PIECE_BYTES;
+        if covers_start_of_piece && (piece == 0 || has_piece(piece - 1)) {
+            return true;
+        }
+        // This is the second miss in the piece, and no other client has changed the file in between. If the file fits
+        // into half of the cache, the piece will stay until its other parts are read.
+        matches!(last_miss, Some(Value::Miss { file_bytes, .. }) if *file_bytes <= self.entries.capacity() / 2)
     }
 
-    /// Keep the response to a read of this range.
+    /// Cache the response to a read of this range. `objects` are the dependencies of the response.
     pub(crate) fn keep_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
         let dependencies = Arc::<[Object]>::from(objects);
         let keep = |key, value| {
             self.entries.insert(key, Arc::new(Cached { asked: fill.asked, dependencies: dependencies.clone(), value }));
         };
-        // A slice would keep the whole response in memory after the other pieces are evicted.
+        // The bytes are copied. A slice would keep the whole response in memory after the other pieces are evicted.
         let copy = |bytes| Value::Bytes(head, Bytes::copy_from_slice(bytes));
         let end = range.offset + bytes.len() as u64;
+
+        // If the file has more bytes, this fetch can be the baseline for reading them.
         if (bytes.len() as u64) < head.size {
             keep(Key::Head(range.ino), Value::Head(head));
         }
+
+        // A range that does not consist of whole pieces is cached as it is, if the response is complete.
         if range.length == 0 || range != whole_pieces(range) {
             if bytes.len() == range.bytes_in(head) {
                 keep(Key::Range(range), copy(bytes));
@@ -136,10 +178,14 @@ impl Cache {
             }
             return;
         }
+
+        // A piece beyond the end of the file is cached as empty.
         let first = range.offset / PIECE_BYTES;
         if range.offset >= head.size {
-            return keep(Key::Piece(range.ino, first), copy(&[]));
+            keep(Key::Piece(range.ino, first), copy(&[]));
+            return;
         }
+        // A short piece is complete only at the end of the file.
         for (piece, number) in bytes.chunks(PIECE_BYTES as usize).zip(first..) {
             if piece.len() as u64 == PIECE_BYTES || end >= head.size {
                 keep(Key::Piece(range.ino, number), copy(piece));
@@ -148,17 +194,19 @@ impl Cache {
     }
 }
 
-/// What is left of a range after its first bytes. `None`: the range or the file ends with them.
+/// What is left of a range after its `first` bytes. `None`: the range or the file ends with them.
 fn rest_after(range: FileRange, first: &[u8], head: Head) -> Option<FileRange> {
     let length = range.length - first.len() as u32;
     let rest = FileRange { ino: range.ino, offset: range.offset + first.len() as u64, length };
     (rest.bytes_in(head) > 0).then_some(rest)
 }
 
+/// The number of the piece in which a range ends.
 fn last_piece(range: FileRange) -> u64 {
     range.end().saturating_sub(1) / PIECE_BYTES
 }
 
+/// A range, extended at both ends to the borders of pieces.
 fn whole_pieces(range: FileRange) -> FileRange {
     let from = range.offset / PIECE_BYTES * PIECE_BYTES;
     let to = range.end().checked_next_multiple_of(PIECE_BYTES).unwrap_or(u64::MAX);

@@ -1,0 +1,167 @@
+//! The requests with which `keelfs status`, `keelfs doctor` and similar tools inspect and administer a cluster.
+//!
+//! A function that takes the address of a node asks only that node, once: a tool that compares the nodes must not get
+//! the answer of another one. The other functions ask the node in use.
+
+use super::{Client, Retry, Route, without_unknown};
+use crate::ask::{Within, typed};
+use bytes::Bytes;
+use keelfs_fs::{self as fs, Answer, LogIndex, Query};
+use keelfs_net::{NetError, NodeAddress, NodeId};
+use keelfs_protocol::links::{ConnectionKind, Destination};
+use keelfs_protocol::*;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+impl Client {
+    /// The status of the first node that answers.
+    pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
+        Ok(*self.ask(|_| GetStatus {}, deadline).await?)
+    }
+
+    /// The status of the node at this address. `Err` says why it cannot be asked.
+    pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, NetError> {
+        let refused = |why: String| NetError::Refused { address, why };
+        let request = Request::from(GetStatus {}).message(Bytes::new()).map_err(|e| refused(e.to_string()))?;
+        let to = Destination { address, node: None, lane: ConnectionKind::Small };
+        let (response, _) = self.inner.links.call(to, request, deadline).await?;
+        GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
+    }
+
+    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer, or runs an
+    /// earlier release.
+    pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
+        let (nanos, _) = self.ask_at(address, |_| GetClock {}, deadline).await?;
+        Some(Duration::from_nanos(nanos))
+    }
+
+    /// The metrics of the node in use, in the text format of Prometheus. Nodes of earlier releases refuse this as
+    /// `Unsupported`.
+    pub async fn metrics(&self, deadline: Instant) -> Result<String, Failure> {
+        self.ask(|_| GetMetrics {}, deadline).await
+    }
+
+    /// The membership as this member knows it. `None`: the member does not answer.
+    pub async fn roster_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Roster> {
+        Some(*self.ask_member(node, address, GetRoster {}, deadline).await?)
+    }
+
+    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer, or runs an earlier
+    /// release.
+    pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
+        self.ask_member(node, address, GetMetrics {}, deadline).await
+    }
+
+    /// The newest format of the state that this member reads. `None`: it does not answer, or runs an earlier release.
+    pub async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
+        self.ask_member(node, address, GetFormat {}, deadline).await
+    }
+
+    /// The losses of queued changes that this member knows. `None`: it does not answer, or runs an earlier release.
+    pub async fn losses_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<fs::Loss>> {
+        self.query_member(node, address, Query::Losses, deadline).await
+    }
+
+    /// The fenced and restarted programs that this member knows. `None`: it does not answer, or runs an earlier
+    /// release.
+    pub async fn incidents_of(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        deadline: Instant,
+    ) -> Option<Vec<fs::Incident>> {
+        self.query_member(node, address, Query::Incidents, deadline).await
+    }
+
+    /// The mounts, and the changes of the last seconds. `None`: the member does not answer, runs an earlier release, or
+    /// does not allow this for the client's certificate.
+    pub async fn activity_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<fs::Activity> {
+        self.ask_member(node, address, GetActivity {}, deadline).await
+    }
+
+    /// As [`Client::activity_of`], from the node in use. Nodes of earlier releases refuse this as `Unsupported`.
+    pub async fn activity(&self, deadline: Instant) -> Result<fs::Activity, Failure> {
+        self.ask(|_| GetActivity {}, deadline).await
+    }
+
+    /// The labels of the mounts that may still use files which were deleted in this part of the tree. Refused for
+    /// scoped certificates.
+    pub async fn users_of_deleted(&self, place: &fs::FormerPlace, deadline: Instant) -> Result<Vec<String>, Failure> {
+        self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
+    }
+
+    /// The files that are open on the mounts which use this member. Takes two seconds. `None`: the member does not
+    /// answer, runs an earlier release, or does not allow this for the client's certificate.
+    pub async fn open_files_at(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<OpenFiles>> {
+        self.ask_member(node, address, ListOpenFiles {}, deadline).await
+    }
+
+    /// Run a query on the state of one member, however old that state is.
+    async fn query_member<T: Within<Answer>>(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        query: Query,
+        deadline: Instant,
+    ) -> Option<T> {
+        let request = RunQuery { query, freshness: Freshness::Nearest, wait_ms: wait_ms(deadline) };
+        let answer = self.ask_member(node, address, request, deadline).await?.ok()?;
+        typed(answer).ok()
+    }
+
+    /// Ask one member, once. The node of this process answers through memory.
+    async fn ask_member<C: Call>(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        request: C,
+        deadline: Instant,
+    ) -> Option<C::Response> {
+        let target = match &self.inner.local_node {
+            Some(server) if self.node() == Some(node) => Route::Local(server.clone()),
+            _ => Route::Remote(address),
+        };
+        let (response, _) = self.try_at(&target, request, &Bytes::new(), deadline).await.ok()?;
+        Some(response)
+    }
+
+    /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`:
+    /// the entry was not applied in time, or the node no longer knows that hash.
+    pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
+        self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
+    }
+
+    /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
+    pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
+        let called = self.call(None, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await;
+        Ok(without_unknown(called)?.response)
+    }
+
+    /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too
+    /// many passes are waiting.
+    pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
+        self.ask(|_| StartScrub { repair }, deadline).await
+    }
+
+    /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not
+    /// answer, or runs an earlier release, which does not know this request.
+    pub async fn reaches(
+        &self,
+        address: &NodeAddress,
+        token: uuid::Uuid,
+        deadline: Instant,
+    ) -> Option<Result<(), String>> {
+        let request = TestAddress { node_address: address.clone(), token };
+        self.try_at(&self.target()?, request, &Bytes::new(), deadline).await.ok().map(|(reached, _)| reached)
+    }
+
+    /// Have the leader change the membership. The inner `Err` is a refusal with its reason: nothing was changed.
+    pub async fn change_members(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<Result<MemberChanged, String>, Failure> {
+        let request = |wait_ms| ChangeMembers { change: change.clone(), wait_ms };
+        Ok(self.call(None, Retry::OnlyIfNotExecuted, request, &Bytes::new(), deadline).await?.response)
+    }
+}
