@@ -12,7 +12,7 @@
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
 //! | 4 | `queries` | reads, and a directory as the whole tree for limited keys |
-//! | 5 | `check` `shadow` `wear` | checks of the invariants; the part of the state that a client has borrowed; what to rewrite |
+//! | 5 | `check` `shadow` `fragmentation` | checks of the invariants; the part of the state that a client has borrowed; what to rewrite |
 //!
 //! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An
 //! entry that caused a panic would stop all replicas, and again after each restart; hence the lints below.
@@ -36,7 +36,7 @@ mod shadow;
 mod state;
 #[cfg(test)]
 mod tests;
-pub mod wear;
+pub mod fragmentation;
 
 pub use commands::members::RejectionReason;
 pub use commands::xattrs::CAPABILITIES;
@@ -68,3 +68,5 @@ pub use state::touched::Object;
 // Released names.
 #[doc(hidden)]
 pub use {Allowance as Room, Location as Place, LockStatus as LockStanding, RejectionReason as Unfit, syntax as words};
+#[doc(hidden)]
+pub use fragmentation as wear;

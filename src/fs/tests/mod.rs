@@ -33,7 +33,7 @@ mod transactions;
 mod tree;
 mod versions;
 mod virtuals;
-mod wear;
+mod fragmentation;
 
 use super::*;
 use ::bytes::Bytes;

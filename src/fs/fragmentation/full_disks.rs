@@ -3,7 +3,7 @@
 //! A body may be spread over many windows, and is freed only with the last of them. So here whole bodies are chosen,
 //! and all their users are rewritten together.
 
-use super::judge::{GAIN_BYTES_MIN, Judge, commands, copied};
+use super::policy::{GAIN_BYTES_MIN, RewritePolicy, commands, copied};
 use crate::{LogIndex, Rewrite};
 use itertools::Itertools;
 use std::collections::BTreeSet;
@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 /// A body is chosen only if at most so many thousandths of it are used.
 const USED_SHARE_MAX: u64 = 750;
 
-impl Judge<'_> {
+impl RewritePolicy<'_> {
     /// The rewrites of at most `budget` bytes that free most, in the bodies up to `last`. Visits all extents.
-    pub fn relief(&self, last: LogIndex, mut budget: u64) -> Vec<Rewrite> {
+    pub fn rewrites_for_full_disks(&self, last: LogIndex, mut budget: u64) -> Vec<Rewrite> {
         let candidates = self.state.derived.bodies.range(..=last).filter_map(|(index, used)| {
             let length = u64::from((self.body_length)(*index)?);
             let share = used.saturating_mul(1000).checked_div(length)?;
@@ -32,5 +32,13 @@ impl Judge<'_> {
             rewrites.extend(commands(ino, extents.map(|((_, start), extent)| copied(*start, extent))));
         }
         rewrites
+    }
+}
+
+// Released names.
+impl RewritePolicy<'_> {
+    #[doc(hidden)]
+    pub fn relief(&self, last: LogIndex, budget: u64) -> Vec<Rewrite> {
+        self.rewrites_for_full_disks(last, budget)
     }
 }

@@ -4,11 +4,11 @@
 //!
 //! | rule | why it writes little |
 //! |---|---|
-//! | it frees as much as it writes, or a third of that if the file rests | only writes of clients make bytes dead |
+//! | it frees as much as it writes, or a third of that if the file is_idle | only writes of clients make bytes dead |
 //! | it joins many extents, and no body has more than two fifths of the bytes | each byte moves into a much larger body |
 //!
 //! What a copy or a manual snapshot shares counts against the freed bytes, and no rewrite may have a loss. Scheduled
-//! snapshots go by themselves, so what they share is rewritten while there is [`Room`].
+//! snapshots go by themselves, so what they share is rewritten while there is [`SpareCapacity`].
 
 use crate::state::State;
 use crate::state::records::Extent;
@@ -37,7 +37,7 @@ pub struct Window {
 
 /// What a rewrite may take before it frees something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Room {
+pub enum SpareCapacity {
     Plenty,
     /// Snapshots may take no more memory, so their bodies stay.
     NoMemory,
@@ -45,25 +45,25 @@ pub enum Room {
     NoSpace,
 }
 
-pub struct Judge<'a> {
+pub struct RewritePolicy<'a> {
     pub state: &'a State,
     /// `None`: the body cannot be read.
     pub body_length: &'a dyn Fn(LogIndex) -> Option<u32>,
-    pub room: Room,
-    /// A file rests if it was not written after this entry.
+    pub room: SpareCapacity,
+    /// A file is_idle if it was not written after this entry.
     pub rested: LogIndex,
-    /// For tests: whatever a client has written is worn.
+    /// For tests: whatever a client has written is fragmented.
     pub is_eager: bool,
 }
 
-pub struct Worn {
+pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
     /// The freed bytes for each hundred that are written.
     pub gain_percent: i64,
     /// The file is being written.
     pub is_busy: bool,
-    /// It is worth a rewrite only when the file rests.
-    pub(super) needs_rest: bool,
+    /// It is worth a rewrite only when the file is_idle.
+    pub(super) needs_idle_file: bool,
 }
 
 /// Sums over the extents of some bodies.
@@ -86,43 +86,43 @@ impl Window {
     }
 }
 
-impl Judge<'_> {
+impl RewritePolicy<'_> {
     /// A restore compares the extents of its hidden copies with those of the live files, so the copies must wait.
-    pub(super) fn is_due(&self, ino: Ino, needs_rest: bool) -> bool {
+    pub(super) fn is_due(&self, ino: Ino, needs_idle_file: bool) -> bool {
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());
         let is_hidden = names.any(|(_, name)| name.as_bytes().starts_with(RestoreStep::HIDDEN.as_bytes()));
-        !is_hidden && (!needs_rest || self.rests(ino))
+        !is_hidden && (!needs_idle_file || self.is_idle(ino))
     }
 
-    fn rests(&self, ino: Ino) -> bool {
+    fn is_idle(&self, ino: Ino) -> bool {
         self.state.inodes.get(&ino).is_none_or(|inode| inode.version <= self.rested)
     }
 
-    pub(super) fn examine(&self, Window { ino, start }: Window) -> Option<Worn> {
+    pub(super) fn examine(&self, Window { ino, start }: Window) -> Option<FragmentedWindow> {
         let within = self.state.extents.range((ino, start)..(ino, start.saturating_add(WINDOW_BYTES)));
         let mut extents: Vec<CopiedExtent> = within.map(|((_, start), extent)| copied(*start, extent)).collect();
-        if self.is_eager && self.room != Room::NoSpace {
+        if self.is_eager && self.room != SpareCapacity::NoSpace {
             return self.eagerly(ino, extents);
         }
         let groups = self.groups(&extents);
-        let now = choose(&groups, self.rests(ino));
-        let needs_rest = now.is_none();
+        let now = choose(&groups, self.is_idle(ino));
+        let needs_idle_file = now.is_none();
         let (kept, tally) = now.or_else(|| choose(&groups, true))?;
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(kept).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
         let gain_percent = tally.gain().saturating_mul(100).checked_div(tally.bytes)?;
-        Some(Worn { rewrites: commands(ino, extents), gain_percent, is_busy: !self.rests(ino), needs_rest })
+        Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy: !self.is_idle(ino), needs_idle_file })
     }
 
-    fn eagerly(&self, ino: Ino, mut extents: Vec<CopiedExtent>) -> Option<Worn> {
+    fn eagerly(&self, ino: Ino, mut extents: Vec<CopiedExtent>) -> Option<FragmentedWindow> {
         let version = self.state.inodes.get(&ino)?.version;
         extents.retain(|extent| (self.body_length)(extent.index).is_some());
         let is_new = extents.iter().any(|extent| extent.index <= version);
-        is_new.then(|| Worn {
+        is_new.then(|| FragmentedWindow {
             rewrites: commands(ino, extents),
             gain_percent: i64::MAX,
             is_busy: false,
-            needs_rest: false,
+            needs_idle_file: false,
         })
     }
 
@@ -157,9 +157,9 @@ impl Judge<'_> {
         let used = i64::try_from(*self.state.derived.bodies.get(&index)?).ok()?;
         let is_in_snapshot = self.state.is_in_snapshot(index);
         let has_room = match self.room {
-            Room::Plenty => true,
-            Room::NoMemory => !is_in_snapshot,
-            Room::NoSpace => !is_in_snapshot && used == group.bytes,
+            SpareCapacity::Plenty => true,
+            SpareCapacity::NoMemory => !is_in_snapshot,
+            SpareCapacity::NoSpace => !is_in_snapshot && used == group.bytes,
         };
         let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
         let freed = if manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index)) { 0 } else { length };
@@ -169,11 +169,11 @@ impl Judge<'_> {
 }
 
 /// How many of the groups stay, and the sum of the others.
-fn choose(groups: &[(LogIndex, Tally)], rests: bool) -> Option<(usize, Tally)> {
+fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<(usize, Tally)> {
     let (mut sum, mut chosen) = (Tally::default(), None);
     for (kept, (_, group)) in groups.iter().enumerate().rev() {
         sum = sum.plus(*group);
-        if sum.dead >= 0 && (sum.frees_enough(rests, kept == 0) || sum.joins_enough()) {
+        if sum.dead >= 0 && (sum.frees_enough(is_idle, kept == 0) || sum.joins_enough()) {
             chosen = Some((kept, sum));
         }
     }
@@ -198,8 +198,8 @@ impl Tally {
 
     /// A snapshot would keep the old bytes, so rest is no reason to write more. A part of a busy window must free much,
     /// because it will be written again with the whole.
-    fn frees_enough(&self, rests: bool, is_whole: bool) -> bool {
-        let needed = match (rests && !self.is_in_snapshot, is_whole) {
+    fn frees_enough(&self, is_idle: bool, is_whole: bool) -> bool {
+        let needed = match (is_idle && !self.is_in_snapshot, is_whole) {
             (true, _) => self.bytes / 3,
             (false, true) => self.bytes,
             (false, false) => self.bytes.saturating_mul(4),

@@ -1,7 +1,7 @@
 //! What rewriting gains and costs, and that nothing else notices it.
 
 use super::*;
-use crate::wear::{Judge, Room, Survey};
+use crate::fragmentation::{RewritePolicy, SpareCapacity, FragmentationTracker};
 use std::collections::BTreeMap;
 
 const MIB: u64 = 1 << 20;
@@ -13,8 +13,8 @@ struct Leader {
     fs: TestFs,
     ino: Ino,
     lengths: BTreeMap<LogIndex, u32>,
-    survey: Survey,
-    room: Room,
+    tracker: FragmentationTracker,
+    room: SpareCapacity,
     rewritten: u64,
     random: fastrand::Rng,
 }
@@ -23,8 +23,8 @@ impl Leader {
     fn new() -> Leader {
         let mut fs = TestFs::with_newest_format();
         let ino = fs.file("file");
-        let (lengths, survey, rewritten) = Default::default();
-        Leader { fs, ino, lengths, survey, room: Room::Plenty, rewritten, random: fastrand::Rng::with_seed(1) }
+        let (lengths, tracker, rewritten) = Default::default();
+        Leader { fs, ino, lengths, tracker, room: SpareCapacity::Plenty, rewritten, random: fastrand::Rng::with_seed(1) }
     }
 
     fn with_database() -> Leader {
@@ -73,26 +73,26 @@ impl Leader {
         to
     }
 
-    fn judged<T>(&mut self, rests: bool, ask: impl FnOnce(&Judge, &mut Survey) -> T) -> T {
+    fn with_policy<T>(&mut self, is_idle: bool, ask: impl FnOnce(&RewritePolicy, &mut FragmentationTracker) -> T) -> T {
         let (state, body_length) = (&self.fs.state, &|index| self.lengths.get(&index).copied());
-        let rested = if rests { state.applied() } else { LogIndex(0) };
-        ask(&Judge { state, body_length, room: self.room, rested, is_eager: false }, &mut self.survey)
+        let rested = if is_idle { state.applied() } else { LogIndex(0) };
+        ask(&RewritePolicy { state, body_length, room: self.room, rested, is_eager: false }, &mut self.tracker)
     }
 
     /// Returns whether something was due.
-    fn round(&mut self, rests: bool) -> bool {
-        self.judged(rests, |judge, survey| survey.update(judge));
-        let due = self.survey.due(0);
+    fn round(&mut self, is_idle: bool) -> bool {
+        self.with_policy(is_idle, |policy, tracker| tracker.update(policy));
+        let due = self.tracker.due(0);
         for window in &due {
-            let worn = self.judged(rests, |judge, survey| survey.examine(judge, *window));
-            worn.into_iter().flat_map(|it| it.rewrites).for_each(|it| self.run(Command::Rewrite(it)));
+            let fragmented = self.with_policy(is_idle, |policy, tracker| tracker.examine(policy, *window));
+            fragmented.into_iter().flat_map(|it| it.rewrites).for_each(|it| self.run(Command::Rewrite(it)));
         }
         !due.is_empty()
     }
 
-    fn rest(&mut self) {
+    fn rewrite_while_idle(&mut self) {
         assert!((0..9).any(|_| !self.round(true)), "rewriting never ends");
-        assert!(!self.judged(true, |judge, survey| survey.update(judge)), "a visit of all extents without a change");
+        assert!(!self.with_policy(true, |policy, tracker| tracker.update(policy)), "a visit of all extents without a change");
         self.fs.state.check().unwrap();
     }
 
@@ -125,7 +125,7 @@ fn random_writes_take_bounded_space_and_cause_bounded_work() {
         }
         let (space, work) = (100 * most / DATA, 100 * leader.rewritten / (4 * DATA));
         assert!(space <= 220 && work <= 150, "{pages_per_body} pages: {space} % space, {work} % work");
-        leader.rest();
+        leader.rewrite_while_idle();
         assert!(leader.stored() <= DATA * 4 / 3, "{pages_per_body} pages: {} bytes at rest", leader.stored());
     }
 }
@@ -135,7 +135,7 @@ fn a_few_changes_of_a_large_file_cause_no_work() {
     let mut leader = Leader::new();
     leader.append(DATA / 700_000 + 1, 700_000);
     leader.scatter(MIB, 1);
-    leader.rest();
+    leader.rewrite_while_idle();
     assert_eq!(leader.rewritten, 0);
 }
 
@@ -143,9 +143,9 @@ fn a_few_changes_of_a_large_file_cause_no_work() {
 fn the_rest_of_a_body_is_found_in_a_file_that_has_not_changed() {
     let mut leader = Leader::with_database();
     leader.copy(leader.ino, "head", PAGE);
-    leader.rest();
+    leader.rewrite_while_idle();
     leader.delete("file", leader.ino);
-    leader.rest();
+    leader.rewrite_while_idle();
     assert_eq!(leader.stored(), PAGE);
 }
 
@@ -154,13 +154,13 @@ fn what_copies_and_manual_snapshots_share_is_rewritten_when_they_are_gone() {
     let mut leader = Leader::new();
     leader.append(DATA / PAGE, PAGE);
     let copy = leader.copy(leader.ino, "copy", DATA);
-    leader.rest();
+    leader.rewrite_while_idle();
     leader.fs.snapshot("manual").unwrap();
     leader.delete("copy", copy);
-    leader.rest();
+    leader.rewrite_while_idle();
     assert_eq!(leader.rewritten, 0);
     leader.fs.manage(SnapshotCommand::Delete { name: name("manual") }).unwrap();
-    leader.rest();
+    leader.rewrite_while_idle();
     assert_eq!((leader.stored(), leader.fs.state.extent_count()), (DATA, DATA / MIB));
 }
 
@@ -169,10 +169,10 @@ fn the_copies_of_a_log_keep_sharing_its_lines_and_new_lines_are_joined() {
     let mut leader = Leader::new();
     leader.append(200, 100);
     (0..10).for_each(|number| _ = leader.copy(leader.ino, &number.to_string(), MIB));
-    leader.rest();
+    leader.rewrite_while_idle();
     assert_eq!(leader.rewritten, 0);
     leader.append(50, 200);
-    leader.rest();
+    leader.rewrite_while_idle();
     assert!(leader.fs.state.extents_of(leader.ino).count() <= 201);
 }
 
@@ -184,9 +184,9 @@ fn what_a_schedule_shares_is_rewritten_if_there_is_room_and_the_tree_counts_as_u
     leader.fs.schedule(2);
     leader.fs.scheduled("worn");
     let spare = leader.fs.state.spare_snapshot_memory();
-    for (room, rewritten) in [(Room::NoSpace, 0), (Room::NoMemory, 0), (Room::Plenty, DATA)] {
+    for (room, rewritten) in [(SpareCapacity::NoSpace, 0), (SpareCapacity::NoMemory, 0), (SpareCapacity::Plenty, DATA)] {
         leader.room = room;
-        leader.rest();
+        leader.rewrite_while_idle();
         assert_eq!(leader.rewritten, rewritten, "{room:?}");
     }
     assert!(leader.fs.state.spare_snapshot_memory() <= spare - 100 * DATA / PAGE);
@@ -201,7 +201,7 @@ fn on_full_disks_each_step_frees_space_and_the_first_frees_most() {
     let mut gains = Vec::new();
     for _ in 0..8 {
         let before = leader.stored();
-        let rewrites = leader.judged(false, |judge, _| judge.relief(LogIndex(u64::MAX), MIB));
+        let rewrites = leader.with_policy(false, |policy, _| policy.rewrites_for_full_disks(LogIndex(u64::MAX), MIB));
         rewrites.into_iter().for_each(|rewrite| leader.run(Command::Rewrite(rewrite)));
         gains.push(before - leader.stored());
     }
@@ -215,7 +215,7 @@ fn a_copy_keeps_the_fingerprint_of_its_source_until_a_write() {
     leader.append(100, 100);
     let fingerprint = leader.fs.state.data_fingerprint(leader.ino);
     let before = leader.copy(leader.ino, "before", MIB);
-    leader.rest();
+    leader.rewrite_while_idle();
     let after = leader.copy(leader.ino, "after", MIB);
     // A rewrite that cuts an extent, as one does that races with a write.
     let (_, whole) = leader.fs.state.extents_of(after).next().unwrap();
