@@ -14,7 +14,7 @@ use super::transaction::{Check, Step, Transaction};
 use super::types::{
     FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UNCHANGED_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT,
 };
-use Effort::{Cheap, Costly};
+use Cost::{Cheap, Costly};
 use Follows::NoEvent;
 use Increase::{Grows, GrowsByBody, NoGrowth};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
@@ -34,7 +34,7 @@ pub(crate) struct Description<'a> {
     pub body_length: u64,
     /// It can add data, inodes or attributes, so it is refused while the disks are full.
     pub grows: bool,
-    pub effort: Effort<'a>,
+    pub cost: Cost<'a>,
     pub event: Follows,
 }
 
@@ -69,7 +69,7 @@ pub(crate) enum Operand<'a> {
 
 /// What the work of a command grows with.
 #[derive(Clone, Copy)]
-pub(crate) enum Effort<'a> {
+pub(crate) enum Cost<'a> {
     /// The work is small, whatever the state.
     Cheap,
     /// The extents of a file from an offset on, for a length.
@@ -119,7 +119,7 @@ fn since<'a>(
     operands: Operands<impl IntoIterator<Item = Operand<'a>>>,
     payload: Payload,
     growth: Increase,
-    effort: Effort<'a>,
+    cost: Cost<'a>,
     event: Follows,
 ) -> Description<'a> {
     let touches_more = matches!(operands, AtLeast(_));
@@ -133,7 +133,7 @@ fn since<'a>(
         Grows => true,
         GrowsByBody => body_length > 0,
     };
-    Description { format, senders, operands: Vec::from_iter(operands), touches_more, body_length, grows, effort, event }
+    Description { format, senders, operands: Vec::from_iter(operands), touches_more, body_length, grows, cost, event }
 }
 
 impl Command {
@@ -143,8 +143,8 @@ impl Command {
             Command::OpenSession { .. } => since(FORMAT_MIN, Readers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
             Command::KeepAlive { closed } => {
                 let operands = Only(closed.iter().copied().map(Released));
-                let effort = if closed.is_empty() { Cheap } else { Costly };
-                since(FORMAT_MIN, Readers, operands, NoBody, NoGrowth, effort, NoEvent)
+                let cost = if closed.is_empty() { Cheap } else { Costly };
+                since(FORMAT_MIN, Readers, operands, NoBody, NoGrowth, cost, NoEvent)
             }
             Command::CloseSession => since(FORMAT_MIN, Readers, AtLeast([]), NoBody, NoGrowth, Costly, NoEvent),
             Command::EndSession { .. } => since(FORMAT_MIN, Nodes, AtLeast([]), NoBody, NoGrowth, Costly, NoEvent),
@@ -167,23 +167,23 @@ impl Command {
             Command::Rename { from, to, mode, .. } => {
                 let growth = if *mode == RenameMode::Whiteout { Grows } else { NoGrowth };
                 let operands = Only([changed(from), changed(to)]);
-                since(FORMAT_MIN, Writers, operands, NoBody, growth, Effort::Move(from, to), NoEvent)
+                since(FORMAT_MIN, Writers, operands, NoBody, growth, Cost::Move(from, to), NoEvent)
             }
             Command::Write { ino, offset, length } => {
-                let effort = Effort::Extents(*ino, *offset, u64::from(*length));
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, NoEvent)
+                let cost = Cost::Extents(*ino, *offset, u64::from(*length));
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, NoEvent)
             }
             Command::Append { ino, length } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, Cheap, NoEvent)
             }
             Command::Replace { ino, expiry, length, .. } => {
-                let effort = Effort::Extents(*ino, 0, u64::MAX);
-                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, Follows::Close)
+                let cost = Cost::Extents(*ino, 0, u64::MAX);
+                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, Follows::Close)
             }
             Command::Put { parent, name, expiry, length, .. } => {
                 let operands = Only([Name(*parent, name)]);
-                let effort = Effort::ExtentsAt(*parent, name);
-                since(expiry.format(), Writers, operands, Body(*length), Grows, effort, Follows::Close)
+                let cost = Cost::ExtentsAt(*parent, name);
+                since(expiry.format(), Writers, operands, Body(*length), Grows, cost, Follows::Close)
             }
             Command::Allocate { ino, mode, .. } => {
                 let only_frees = matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse);
@@ -194,8 +194,8 @@ impl Command {
                 since(FORMAT_MIN, Writers, Only([Inode(*from), Inode(*to)]), NoBody, Grows, Costly, NoEvent)
             }
             Command::SetAttributes { ino, changes } => {
-                let effort = changes.size.map_or(Cheap, |size| Effort::Extents(*ino, size, u64::MAX));
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, effort, NoEvent)
+                let cost = changes.size.map_or(Cheap, |size| Cost::Extents(*ino, size, u64::MAX));
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, cost, NoEvent)
             }
             Command::SetXattr { ino, name, .. } => {
                 // Without its record, each nightly backup of a full cluster would begin a chain. The limit of one
@@ -224,10 +224,10 @@ impl Command {
             }
             Command::Lock { ino, mode, .. } => {
                 let senders = if *mode == LockMode::Exclusive { Writers } else { Readers };
-                since(FORMAT_MIN, senders, Only([Read(*ino)]), NoBody, NoGrowth, Effort::Locks(*ino), NoEvent)
+                since(FORMAT_MIN, senders, Only([Read(*ino)]), NoBody, NoGrowth, Cost::Locks(*ino), NoEvent)
             }
             Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => {
-                since(FORMAT_MIN, Readers, Only([Read(*ino)]), NoBody, NoGrowth, Effort::Locks(*ino), NoEvent)
+                since(FORMAT_MIN, Readers, Only([Read(*ino)]), NoBody, NoGrowth, Cost::Locks(*ino), NoEvent)
             }
             Command::MakeNameless { parent, .. } => {
                 since(3, Writers, Only([Read(*parent)]), NoBody, Grows, Cheap, NoEvent)
@@ -243,15 +243,15 @@ impl Command {
                 since(5, Writers, AtLeast([Tree(*directory)]), NoBody, NoGrowth, Costly, NoEvent)
             }
             Command::Overwrite { ino, offset, length } => {
-                let effort = Effort::Extents(*ino, *offset, u64::from(*length));
-                since(6, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, NoEvent)
+                let cost = Cost::Extents(*ino, *offset, u64::from(*length));
+                since(6, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, NoEvent)
             }
             Command::Restore(step) => step.describe(),
             Command::SetLifetime { .. } => since(7, Readers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
             Command::Closed { inodes } => {
                 let operands = Only(inodes.iter().copied().map(Mentioned));
-                let effort = Effort::Items(inodes.len());
-                since(7, Writers, operands, NoBody, NoGrowth, effort, NoEvent)
+                let cost = Cost::Items(inodes.len());
+                since(7, Writers, operands, NoBody, NoGrowth, cost, NoEvent)
             }
             Command::Stage { length } => since(7, Writers, Only([]), Body(*length), GrowsByBody, Cheap, NoEvent),
             Command::Transaction(transaction) => transaction.describe(),
@@ -395,7 +395,7 @@ impl RestoreStep {
             touches_more,
             body_length: u64::from(length),
             grows,
-            effort: Costly,
+            cost: Costly,
             event: NoEvent,
         }
     }
@@ -415,7 +415,7 @@ impl Transaction {
             touches_more: false,
             body_length: 0,
             grows: self.steps.iter().any(|step| matches!(step, Step::Write { .. })),
-            effort: Costly,
+            cost: Costly,
             event: NoEvent,
         }
     }
@@ -426,12 +426,12 @@ impl Queued {
     fn describe(&self) -> Description<'_> {
         let mut operands = Vec::new();
         let mut body_length = 0_u64;
-        let mut effort = Costly;
+        let mut cost = Costly;
         match &self.step {
             QueuedStep::Grant(grant) => operands.extend(grant.inodes.iter().copied().map(Granted)),
             QueuedStep::Return => {}
             QueuedStep::Changes(changes) => {
-                effort = Cheap;
+                cost = Cheap;
                 for change in changes {
                     let description = change.command.describe();
                     operands.extend(description.operands);
@@ -446,7 +446,7 @@ impl Queued {
             touches_more: false,
             body_length,
             grows: false,
-            effort,
+            cost,
             event: NoEvent,
         }
     }

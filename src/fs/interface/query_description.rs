@@ -8,7 +8,7 @@ use super::query::Query;
 use super::types::{Ino, Name};
 use AnswerSize::{AtMost, Small};
 use Origin::{FirstRelease, LaterRelease};
-use QueryEffort::{Cheap, Costly};
+use QueryCost::{Cheap, Costly};
 use keelfs_base::limits::{
     DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_STEPS_MAX, DIRECTORY_ANSWER_ENTRIES_MAX,
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX,
@@ -29,7 +29,7 @@ const DIFFERENCES_BYTES: usize = DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES
 
 pub(crate) struct QueryDescription<'a> {
     origin: Origin,
-    effort: QueryEffort,
+    cost: QueryCost,
     size: AnswerSize,
     pub needs: Needs<'a>,
 }
@@ -42,7 +42,7 @@ enum Origin {
 }
 
 /// See [`Query::may_take_long`].
-enum QueryEffort {
+enum QueryCost {
     Cheap,
     Costly,
 }
@@ -66,8 +66,8 @@ pub(crate) enum Needs<'a> {
 }
 
 /// Describe a query that exists since this release.
-fn since(origin: Origin, effort: QueryEffort, size: AnswerSize, needs: Needs<'_>) -> QueryDescription<'_> {
-    QueryDescription { origin, effort, size, needs }
+fn since(origin: Origin, cost: QueryCost, size: AnswerSize, needs: Needs<'_>) -> QueryDescription<'_> {
+    QueryDescription { origin, cost, size, needs }
 }
 
 impl Query {
@@ -75,8 +75,8 @@ impl Query {
         match self {
             Query::Lookup { parent, name } => since(FirstRelease, Cheap, Small, Needs::Name(*parent, name)),
             Query::Resolve { path } => {
-                let effort = if path.len() > PATH_BYTES_MAX { Costly } else { Cheap };
-                since(FirstRelease, effort, Small, Needs::Path(path))
+                let cost = if path.len() > PATH_BYTES_MAX { Costly } else { Cheap };
+                since(FirstRelease, cost, Small, Needs::Path(path))
             }
             Query::Attributes { ino }
             | Query::ReadLink { ino }
@@ -85,17 +85,17 @@ impl Query {
             Query::Parent { ino } => since(FirstRelease, Cheap, Small, Needs::WithParent(*ino)),
             // A snapshot may hide any number of entries.
             Query::ReadDirectory { ino, limit, .. } => {
-                let effort = if ino.snapshot().is_some() { Costly } else { Cheap };
+                let cost = if ino.snapshot().is_some() { Costly } else { Cheap };
                 let size = AtMost(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES));
-                since(FirstRelease, effort, size, Needs::Listing(*ino))
+                since(FirstRelease, cost, size, Needs::Listing(*ino))
             }
             Query::Xattr { ino, .. } => since(FirstRelease, Cheap, AtMost(XATTR_VALUE_BYTES_MAX), Needs::Inode(*ino)),
             Query::ListXattrs { ino } => since(FirstRelease, Cheap, AtMost(XATTRS_BYTES_MAX), Needs::Inode(*ino)),
             // Its answer is never sent.
             Query::Content { ino, .. } => since(FirstRelease, Costly, Small, Needs::Inode(*ino)),
             Query::Seek { ino, hole, .. } => {
-                let effort = if *hole { Costly } else { Cheap };
-                since(FirstRelease, effort, Small, Needs::Inode(*ino))
+                let cost = if *hole { Costly } else { Cheap };
+                since(FirstRelease, cost, Small, Needs::Inode(*ino))
             }
             Query::Usage => since(FirstRelease, Cheap, Small, Needs::Nothing),
             Query::Sessions { limit, .. } => {
@@ -126,7 +126,7 @@ impl Query {
     /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the
     /// number of extents, sessions, locks or quotas.
     pub fn may_take_long(&self) -> bool {
-        matches!(self.describe().effort, Costly)
+        matches!(self.describe().cost, Costly)
     }
 
     /// Whether some supported builds cannot decode this query.

@@ -4,7 +4,7 @@ pub mod activity;
 pub mod answers;
 pub mod delegated;
 pub mod differences;
-pub mod effort;
+pub mod cost;
 pub mod listings;
 pub mod paths;
 pub mod snapshot_sizes;

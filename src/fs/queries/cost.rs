@@ -1,6 +1,6 @@
 //! Which commands are cheap to apply. A node applies these on the thread that also sends its heartbeats.
 
-use crate::interface::description::Effort;
+use crate::interface::description::Cost;
 use crate::state::State;
 use crate::{Command, Ino, Location, Queued, QueuedStep};
 
@@ -20,21 +20,21 @@ impl State {
         if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = command {
             return changes.len() > ITEMS_MAX || changes.iter().any(|change| self.may_take_long(&change.command));
         }
-        match command.describe().effort {
-            Effort::Cheap => false,
-            Effort::Extents(ino, from, length) => self.has_many_extents(ino, from, length),
-            Effort::ExtentsAt(parent, name) => {
+        match command.describe().cost {
+            Cost::Cheap => false,
+            Cost::Extents(ino, from, length) => self.has_many_extents(ino, from, length),
+            Cost::ExtentsAt(parent, name) => {
                 self.dentry(parent, name).is_some_and(|old| self.has_many_extents(old.ino, 0, u64::MAX))
             }
-            Effort::Move(from, to) => {
+            Cost::Move(from, to) => {
                 let is_directory = |at: &Location| {
                     self.dentry(at.parent, &at.name).is_some_and(|moved| self.directory(moved.ino).is_ok())
                 };
                 self.is_folder_boundary(from.parent, to.parent) && (is_directory(from) || is_directory(to))
             }
-            Effort::Locks(ino) => self.locks.held(ino).chain(self.locks.waiting(ino)).nth(ITEMS_MAX).is_some(),
-            Effort::Items(count) => count > ITEMS_MAX,
-            Effort::Costly => true,
+            Cost::Locks(ino) => self.locks.held(ino).chain(self.locks.waiting(ino)).nth(ITEMS_MAX).is_some(),
+            Cost::Items(count) => count > ITEMS_MAX,
+            Cost::Costly => true,
         }
     }
 }
