@@ -11,7 +11,7 @@
 //! | 1 | `interface` | plain data: basic types, commands, replies, queries, events, and the syntax of virtual attributes |
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
-//! | 4 | `queries` | reads, and a directory as the whole tree for limited keys |
+//! | 4 | `queries` | reads, and a directory as the whole tree for scoped certificates |
 //! | 5 | `check` `shadow` `fragmentation` | checks of the invariants; the part of the state that a client has borrowed; what to rewrite |
 //!
 //! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An

@@ -42,7 +42,7 @@ pub struct Receipt {
     wall: Timestamp,
     numbers: Range<u64>,
     has_quotas: bool,
-    is_limited: bool,
+    is_scoped: bool,
 }
 
 /// A granted inode.
@@ -66,7 +66,7 @@ pub struct Shadow {
     free: BTreeSet<(Ino, Name)>,
     numbers: Range<u64>,
     has_quotas: bool,
-    is_limited: bool,
+    is_scoped: bool,
     xattr_bytes: usize,
 }
 
@@ -105,7 +105,7 @@ impl State {
             wall: self.wall,
             numbers: queue.numbers.clone(),
             has_quotas: !delegation.quotas.is_empty(),
-            is_limited: delegation.within.is_some(),
+            is_scoped: delegation.within.is_some(),
         }
     }
 
@@ -135,7 +135,7 @@ impl Shadow {
             Session { label: "".into(), last_seen: ClusterTime(0), first_outstanding: Sequence(0), kept: 0 },
         );
         let (complete, free) = Default::default();
-        Shadow { state, session, complete, free, numbers: 0..0, has_quotas: false, is_limited: false, xattr_bytes: 0 }
+        Shadow { state, session, complete, free, numbers: 0..0, has_quotas: false, is_scoped: false, xattr_bytes: 0 }
     }
 
     pub fn take(&mut self, receipt: Receipt) {
@@ -143,7 +143,7 @@ impl Shadow {
         self.state.applied = receipt.applied;
         self.has_quotas = receipt.has_quotas;
         self.state.wall = self.state.wall.max(receipt.wall);
-        self.is_limited = receipt.is_limited;
+        self.is_scoped = receipt.is_scoped;
         if receipt.numbers.end > self.numbers.end {
             self.numbers = receipt.numbers;
         }
@@ -227,7 +227,7 @@ impl Shadow {
 
     pub fn plan(&self, command: &Command) -> Plan {
         let Some(queueing) = command.queueing() else { return Plan::Never };
-        let is_hidden = self.is_limited && matches!(queueing.exception, Some(Exception::LimitedKey));
+        let is_hidden = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
         let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
         if is_hidden || may_exceed_quota || !self.state.may_be_queued(command) {
             return Plan::Never;

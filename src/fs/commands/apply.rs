@@ -9,7 +9,7 @@
 use super::ranges::Quotas;
 use crate::state::events::Events;
 use crate::state::locks::TOKENS_FORMAT;
-use crate::state::scoped::Scoped;
+use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
 use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
 use keelfs_base::bugs::{self, Bug};
@@ -181,10 +181,10 @@ impl State {
             Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry, false),
             Command::SetNamelessExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry, true),
             Command::SetDefaultTtl { ino, ttl_ns } => {
-                self.set_default_ttl(entry, *ino, ttl_ns.map_or(Scoped::Unset, Scoped::Plain))
+                self.set_default_ttl(entry, *ino, ttl_ns.map_or(ExpirySetting::Unset, ExpirySetting::Plain))
             }
-            Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, Scoped::Inside(*ttl_ns)),
-            Command::SetUnchangedTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, Scoped::Unchanged(*ttl_ns)),
+            Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, ExpirySetting::Inside(*ttl_ns)),
+            Command::SetUnchangedTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, ExpirySetting::Unchanged(*ttl_ns)),
             Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
             Command::Restore(step) => self.restore(entry, step),

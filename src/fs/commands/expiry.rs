@@ -16,7 +16,7 @@
 //! leader whose clock was ahead, that time may stay ahead under correct leaders, so a file could expire early.
 
 use crate::state::inode::Inode;
-use crate::state::scoped::Scoped;
+use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
 use keelfs_base::bugs::{self, Bug};
@@ -44,12 +44,12 @@ impl State {
     pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
         let deadline = match expiry {
             ExpiryChange::Keep => return,
-            ExpiryChange::After { ns } => Scoped::Plain(entry.deadline_after(ns)),
-            ExpiryChange::At { unix_seconds } => Scoped::Plain(deadline_at(entry, unix_seconds)),
+            ExpiryChange::After { ns } => ExpirySetting::Plain(entry.deadline_after(ns)),
+            ExpiryChange::At { unix_seconds } => ExpirySetting::Plain(deadline_at(entry, unix_seconds)),
             ExpiryChange::InsideAt { unix_seconds } if self.is_in_one_folder(ino) => {
-                Scoped::Inside(deadline_at(entry, unix_seconds))
+                ExpirySetting::Inside(deadline_at(entry, unix_seconds))
             }
-            ExpiryChange::Clear | ExpiryChange::InsideAt { .. } => Scoped::Unset,
+            ExpiryChange::Clear | ExpiryChange::InsideAt { .. } => ExpirySetting::Unset,
         };
         self.put_deadline(ino, deadline);
     }
@@ -111,7 +111,7 @@ impl State {
                     self.remove_all_names(entry, ino);
                 }
                 _ => self.update_metadata(entry, ino, |inode| {
-                    inode.rare.update(|rare| rare.deadline = Scoped::Plain(entry.now))
+                    inode.rare.update(|rare| rare.deadline = ExpirySetting::Plain(entry.now))
                 }),
             }
         }

@@ -47,7 +47,7 @@ impl State {
 
     pub(super) fn report_loss(&mut self, entry: &Entry, session: SessionId, changes: u32) -> Outcome {
         let Some(loss) = self.delegations.losses.get(&session).cloned() else { return Ok(Reply::Done) };
-        // All sessions of a client have one label. A node adds a limited key to it, so that key cannot speak for others.
+        // All sessions of a client have one label. A node adds a scoped certificate to it, so that key cannot speak for others.
         let reporter = self.sessions.get(&entry.session).ok_or(Refusal::SessionEnded)?;
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);

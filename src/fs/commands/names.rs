@@ -16,7 +16,7 @@
 
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::state::records::Dentry;
-use crate::state::scoped::Scoped;
+use crate::state::expiry_setting::ExpirySetting;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal, Reply};
@@ -290,10 +290,10 @@ pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-fn inherited_deadline(entry: &Entry, directory: &Inode) -> Scoped<ClusterTime> {
+fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {
-        Scoped::Plain(ns) => Scoped::Plain(entry.deadline_after(ns)),
-        Scoped::Unset | Scoped::Inside(_) | Scoped::Unchanged(_) => Scoped::Unset,
+        ExpirySetting::Plain(ns) => ExpirySetting::Plain(entry.deadline_after(ns)),
+        ExpirySetting::Unset | ExpirySetting::Inside(_) | ExpirySetting::Unchanged(_) => ExpirySetting::Unset,
     }
 }
 

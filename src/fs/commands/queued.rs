@@ -156,7 +156,7 @@ impl State {
             }
             Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
             // Only the client itself would suffer, so its shadow checks this.
-            Some(Exception::LimitedKey) | None => true,
+            Some(Exception::ScopedCertificate) | None => true,
         }
     }
 
@@ -175,7 +175,7 @@ impl State {
     }
 
     /// Whether a request renews its session. While others wait for a delegation, its holder must make progress. One
-    /// entry may take long on a slow link. A limited key cannot keep others waiting at all.
+    /// entry may take long on a slow link. A scoped certificate cannot keep others waiting at all.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
             return true;

@@ -1,6 +1,6 @@
 //! Folders for temporary files: directories whose `default-ttl` has the form `1h unchanged` or `1h inside`.
 //!
-//! All that is created below such a folder gets a deadline that [holds only inside](Scoped::Inside). If folders are
+//! All that is created below such a folder gets a deadline that [holds only inside](ExpirySetting::Inside). If folders are
 //! nested, an inode belongs to the nearest one. The deadline ends for good when the inode gets a name that does not
 //! belong to its folder, or when the directory stops being such a folder (I23).
 //!
@@ -15,7 +15,7 @@
 //! client caches a remaining time, and an incremental backup saves all that is below a [moved](Inode::moved) directory.
 
 use crate::state::inode::{Inode, InodeKind};
-use crate::state::scoped::Scoped;
+use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, Command, Ino, Outcome, Refusal, Reply};
 use itertools::Itertools;
@@ -23,11 +23,11 @@ use keelfs_base::bugs::{self, Bug};
 
 impl State {
     /// `user.keelfs.default-ttl`, in any form. Zero clears it.
-    pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: Scoped<u64>) -> Outcome {
+    pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: ExpirySetting<u64>) -> Outcome {
         let was_folder = self.directory(ino)?.is_temporary_folder();
         self.update_metadata(entry, ino, |inode| {
             if let InodeKind::Directory { default_ttl_ns, .. } = &mut inode.kind {
-                *default_ttl_ns = if ttl_ns.get() == Some(0) { Scoped::Unset } else { ttl_ns };
+                *default_ttl_ns = if ttl_ns.get() == Some(0) { ExpirySetting::Unset } else { ttl_ns };
             }
         });
         if was_folder && !self.is_folder(ino) {
@@ -60,9 +60,9 @@ impl State {
         matches!(folders.all_equal_value(), Ok(Some(_)))
     }
 
-    fn folder_ttl_ns(&self, directory: Ino) -> Scoped<u64> {
+    fn folder_ttl_ns(&self, directory: Ino) -> ExpirySetting<u64> {
         let folder = self.folder_of(directory).and_then(|folder| self.inodes.get(&folder));
-        folder.map_or(Scoped::Unset, Inode::default_ttl_ns)
+        folder.map_or(ExpirySetting::Unset, Inode::default_ttl_ns)
     }
 
     /// The inodes whose deadlines a command may renew. A deadline that is set, as from a backup, stays exact.
@@ -74,12 +74,12 @@ impl State {
     /// No change shortens a deadline, even if the folder has a shorter duration by now.
     pub(super) fn renew_if_changed(&mut self, entry: &Entry, ino: Ino) {
         if let Some(inode) = self.inodes.get(&ino).filter(|inode| inode.change == entry.index)
-            && let Scoped::Inside(deadline) = inode.rare.get().deadline
+            && let ExpirySetting::Inside(deadline) = inode.rare.get().deadline
             && let Some(parent) = self.derived.parent(ino)
-            && let Scoped::Unchanged(ttl_ns) = self.folder_ttl_ns(parent)
+            && let ExpirySetting::Unchanged(ttl_ns) = self.folder_ttl_ns(parent)
             && !bugs::is_enabled(Bug::ChangedFileExpires)
         {
-            self.put_deadline(ino, Scoped::Inside(deadline.max(entry.deadline_after(ttl_ns))));
+            self.put_deadline(ino, ExpirySetting::Inside(deadline.max(entry.deadline_after(ttl_ns))));
         }
     }
 
@@ -87,7 +87,7 @@ impl State {
     pub(super) fn expire_with_folder(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
         let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return };
         if self.inodes.get(&ino).is_some_and(|inode| inode.deadline().is_none()) {
-            self.put_deadline(ino, Scoped::Inside(entry.deadline_after(ttl_ns)));
+            self.put_deadline(ino, ExpirySetting::Inside(entry.deadline_after(ttl_ns)));
         }
     }
 
@@ -113,7 +113,7 @@ impl State {
     /// End the deadline that an inode has from its folder.
     pub(super) fn keep(&mut self, ino: Ino) {
         if self.inodes.get(&ino).is_some_and(Inode::expires_inside) {
-            self.put_deadline(ino, Scoped::Unset);
+            self.put_deadline(ino, ExpirySetting::Unset);
         }
     }
 
@@ -159,7 +159,7 @@ impl State {
         if inode.expires_inside() && !inode.is_linked() { Err(Refusal::NoSuchInode) } else { Ok(()) }
     }
 
-    pub(super) fn put_deadline(&mut self, ino: Ino, deadline: Scoped<ClusterTime>) {
+    pub(super) fn put_deadline(&mut self, ino: Ino, deadline: ExpirySetting<ClusterTime>) {
         self.update_inode(ino, |inode| inode.rare.update(|rare| rare.deadline = deadline));
     }
 

@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Checks their number too. A piece has not changed since this session created it, so it never had a name, and its
-    /// content is the session's own: a limited key cannot read other files with it.
+    /// content is the session's own: a scoped certificate cannot read other files with it.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,

@@ -17,7 +17,7 @@ pub struct Grant {
     pub format: u32,
     /// How long the session may be idle until the delegation ends.
     pub lifetime_ns: u64,
-    /// The root of a client with a limited key, as its node has found it.
+    /// The root of a client with a scoped certificate, as its node has found it.
     pub within: Option<Ino>,
 }
 

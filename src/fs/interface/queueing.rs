@@ -32,8 +32,8 @@ pub(crate) enum Exception<'a> {
     Directory(&'a Location),
     /// The file would have more names than a borrowed one may.
     ManyNames(Ino),
-    /// The client has a limited key. Its node must see a file without a name to let the client read it.
-    LimitedKey,
+    /// The client has a scoped certificate. Its node must see a file without a name to let the client read it.
+    ScopedCertificate,
 }
 
 impl Command {
@@ -50,7 +50,7 @@ impl Command {
                 creates: true,
                 versions: Versions::NewFile,
                 may_exceed_reserve: false,
-                exception: Some(Exception::LimitedKey),
+                exception: Some(Exception::ScopedCertificate),
             },
             Command::Link { ino, .. } | Command::LinkNameless { ino, .. } => Queueing {
                 creates: false,

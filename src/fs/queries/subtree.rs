@@ -392,7 +392,7 @@ pub fn only_reads(request: &Request) -> bool {
     request.command.describe().senders == Senders::Readers
 }
 
-/// Whether a limited client must not send the command, although all its inodes are inside. [`Ino::ROOT`] stands for the
+/// Whether a client with a scoped certificate must not send the command, although all its inodes are inside. [`Ino::ROOT`] stands for the
 /// client's directory.
 fn needs_the_whole_tree(command: &Command) -> bool {
     match command {

@@ -6,7 +6,7 @@
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
 use crate::state::inode::{Inode, InodeKind};
-use crate::state::scoped::Scoped;
+use crate::state::expiry_setting::ExpirySetting;
 use crate::syntax::{self, Virtual};
 use crate::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
 use bytes::Bytes;
@@ -145,7 +145,7 @@ impl State {
             "expires-inside": inode.expires_inside(),
             "default-ttl": default_ttl(inode),
             "default-ttl-inside": inode.is_temporary_folder(),
-            "default-ttl-unchanged": matches!(inode.default_ttl_ns(), Scoped::Unchanged(_)),
+            "default-ttl-unchanged": matches!(inode.default_ttl_ns(), ExpirySetting::Unchanged(_)),
             "ephemeral": inode.ephemeral().map(|_| "session"),
             "quota": self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
             "owner": self.owner(ino, inode),

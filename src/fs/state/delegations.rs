@@ -21,7 +21,7 @@ pub struct Delegation {
     /// The entry with its first grant.
     pub(crate) id: LogIndex,
     pub(crate) lifetime_ns: u64,
-    /// The root of a client with a limited key.
+    /// The root of a client with a scoped certificate.
     pub(crate) within: Option<Ino>,
     pub(crate) shares: u32,
     /// The directories in whose quotas it has a reserve.

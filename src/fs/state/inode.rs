@@ -3,7 +3,7 @@
 //! An inode is small and of fixed size (except for the target of a symlink), because every change hashes it, and
 //! copies it together with its neighbours in the map.
 
-use super::scoped::Scoped;
+use super::expiry_setting::ExpirySetting;
 use crate::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub struct Inode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RareFields {
     /// When the inode expires.
-    pub(crate) deadline: Scoped<ClusterTime>,
+    pub(crate) deadline: ExpirySetting<ClusterTime>,
     /// The inode is removed when this session ends.
     pub(crate) ephemeral: Option<SessionId>,
     /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next
@@ -95,7 +95,7 @@ pub enum InodeKind {
         entries: u64,
         /// Cookie of the next new entry; all existing entries have lower ones.
         cookie_next: u64,
-        default_ttl_ns: Scoped<u64>,
+        default_ttl_ns: ExpirySetting<u64>,
     },
     Symlink {
         target: Bytes,
@@ -113,7 +113,7 @@ pub enum InodeKind {
 impl InodeKind {
     pub(crate) const EMPTY_FILE: InodeKind = InodeKind::File { size: 0, allocated: 0 };
     pub(crate) const EMPTY_DIRECTORY: InodeKind =
-        InodeKind::Directory { entries: 0, cookie_next: COOKIE_FIRST, default_ttl_ns: Scoped::Unset };
+        InodeKind::Directory { entries: 0, cookie_next: COOKIE_FIRST, default_ttl_ns: ExpirySetting::Unset };
 }
 
 impl Inode {
@@ -142,10 +142,10 @@ impl Inode {
         self.rare.get().deadline.inside().is_some()
     }
 
-    pub(crate) fn default_ttl_ns(&self) -> Scoped<u64> {
+    pub(crate) fn default_ttl_ns(&self) -> ExpirySetting<u64> {
         match self.kind {
             InodeKind::Directory { default_ttl_ns, .. } => default_ttl_ns,
-            _ => Scoped::Unset,
+            _ => ExpirySetting::Unset,
         }
     }
 

@@ -1,4 +1,4 @@
-//! The directory in which each orphan had its last name. It tells whether a client with a limited key may still read
+//! The directory in which each orphan had its last name. It tells whether a client with a scoped certificate may still read
 //! the orphan, and which restore has replaced it.
 //!
 //! This is neither hashed nor exported, and no command depends on it. So a state that was loaded from a snapshot knows

@@ -21,7 +21,7 @@ pub mod older;
 pub mod outages;
 pub mod packed_map;
 pub mod records;
-pub mod scoped;
+pub mod expiry_setting;
 pub mod snapshots;
 mod times;
 pub mod totals;

@@ -249,7 +249,7 @@ fn an_expiry_recalls_once_and_is_no_rival_until_a_secret_is_late() {
     assert_eq!(fs.names(folder), [("busy".into(), 1)], "the queued write counts");
 }
 
-/// It has a limited key, and so does not get the lifetime that it asks for.
+/// It has a scoped certificate, and so does not get the lifetime that it asks for.
 ///
 /// Holds [L6].
 #[test]

@@ -1,4 +1,4 @@
-//! A sample of every query, for the tests of limited keys, caches, snapshots and write-behind.
+//! A sample of every query, for the tests of scoped certificates, caches, snapshots and write-behind.
 
 use super::*;
 use strum::VariantNames;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub enum Scoped<T> {
+pub enum ExpirySetting<T> {
     #[default]
     Unset,
     /// A deadline that stays with its inode, or a default for the entries of one directory.
@@ -14,39 +14,39 @@ pub enum Scoped<T> {
     Unchanged(T),
 }
 
-impl<T> Scoped<T> {
+impl<T> ExpirySetting<T> {
     pub(crate) fn get(self) -> Option<T> {
         match self {
-            Scoped::Unset => None,
-            Scoped::Plain(value) | Scoped::Inside(value) | Scoped::Unchanged(value) => Some(value),
+            ExpirySetting::Unset => None,
+            ExpirySetting::Plain(value) | ExpirySetting::Inside(value) | ExpirySetting::Unchanged(value) => Some(value),
         }
     }
 
     pub(crate) fn inside(self) -> Option<T> {
         match self {
-            Scoped::Inside(value) | Scoped::Unchanged(value) => Some(value),
-            Scoped::Unset | Scoped::Plain(_) => None,
+            ExpirySetting::Inside(value) | ExpirySetting::Unchanged(value) => Some(value),
+            ExpirySetting::Unset | ExpirySetting::Plain(_) => None,
         }
     }
 
     /// What follows the value in an attribute.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
-            Scoped::Unset | Scoped::Plain(_) => "",
-            Scoped::Inside(_) => " inside",
-            Scoped::Unchanged(_) => " unchanged",
+            ExpirySetting::Unset | ExpirySetting::Plain(_) => "",
+            ExpirySetting::Inside(_) => " inside",
+            ExpirySetting::Unchanged(_) => " unchanged",
         }
     }
 }
 
 /// Earlier formats have an `Option` here. With a tag of one byte, the first two variants keep its encoding and its hash.
-impl<T: Serialize> Serialize for Scoped<T> {
+impl<T: Serialize> Serialize for ExpirySetting<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Scoped::Unset => 0_u8.serialize(serializer),
-            Scoped::Plain(value) => (1_u8, value).serialize(serializer),
-            Scoped::Inside(value) => (2_u8, value).serialize(serializer),
-            Scoped::Unchanged(value) => (3_u8, value).serialize(serializer),
+            ExpirySetting::Unset => 0_u8.serialize(serializer),
+            ExpirySetting::Plain(value) => (1_u8, value).serialize(serializer),
+            ExpirySetting::Inside(value) => (2_u8, value).serialize(serializer),
+            ExpirySetting::Unchanged(value) => (3_u8, value).serialize(serializer),
         }
     }
 }
