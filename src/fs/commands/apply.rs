@@ -69,7 +69,7 @@ impl State {
         match command {
             Command::Recall(blocked) => self.recall(*blocked),
             Command::OpenSession { label } => self.open_session(entry, label),
-            Command::EndSession { session, last_seen } => self.end_idle_session(entry, *session, *last_seen),
+            Command::EndSession { session, last_seen } => self.expire_session(entry, *session, *last_seen),
             Command::Expire { ino, deadline } => self.expire(entry, *ino, *deadline),
             Command::Tick => Ok(Reply::Done),
             Command::Node(command) => self.apply_node_command(entry, command),

@@ -2,7 +2,7 @@
 //! its session, so the leader lets the session live on while nobody needs anything of it. Whoever does need something
 //! waits no longer than without this courtesy.
 
-use crate::interface::types::REST_FORMAT;
+use crate::interface::types::IDLE_FORMAT;
 use crate::state::outages::Courtesy;
 use crate::state::{Entry, State};
 use crate::{
@@ -25,14 +25,14 @@ impl State {
         is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && ephemerals.next().is_none()
     }
 
-    pub fn allows_rest(&self) -> bool {
-        self.format >= REST_FORMAT
+    pub fn allows_idling(&self) -> bool {
+        self.format >= IDLE_FORMAT
     }
 
     /// Whether this is the session of a mount that holds nothing. Its mount may then rely on courtesy, and renew seldom.
-    pub fn may_rest(&self, session: SessionId) -> bool {
+    pub fn may_idle(&self, session: SessionId) -> bool {
         let mut reports = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
-        self.allows_rest()
+        self.allows_idling()
             && self.deserves_courtesy(session)
             && !self.delegations.active.contains(&session)
             && self.locks.inodes_of(session).next().is_none()
@@ -41,8 +41,8 @@ impl State {
     }
 
     /// The sessions that may rest, and when each was last renewed.
-    pub fn resting_sessions(&self) -> impl Iterator<Item = (SessionId, ClusterTime)> {
-        let resting = self.outages.courtesies.iter().map(|(id, _)| *id).filter(|id| self.may_rest(*id));
+    pub fn sessions_that_may_idle(&self) -> impl Iterator<Item = (SessionId, ClusterTime)> {
+        let resting = self.outages.courtesies.iter().map(|(id, _)| *id).filter(|id| self.may_idle(*id));
         resting.filter_map(|id| Some((id, self.sessions.get(&id)?.last_seen)))
     }
 
@@ -87,5 +87,23 @@ impl State {
         let cause = Cause::Inode(ino);
         let of_session = self.courtesy_in_use(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
         self.delegations.blocked(holder, cause).or(of_session)
+    }
+}
+
+// Released names.
+impl State {
+    #[doc(hidden)]
+    pub fn allows_rest(&self) -> bool {
+        self.allows_idling()
+    }
+
+    #[doc(hidden)]
+    pub fn may_rest(&self, session: SessionId) -> bool {
+        self.may_idle(session)
+    }
+
+    #[doc(hidden)]
+    pub fn resting_sessions(&self) -> impl Iterator<Item = (SessionId, ClusterTime)> {
+        self.sessions_that_may_idle()
     }
 }

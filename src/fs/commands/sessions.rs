@@ -95,7 +95,7 @@ impl State {
     }
 
     /// End an idle session, as proposed by the leader, unless it has been active since `last_seen`.
-    pub(super) fn end_idle_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
+    pub(super) fn expire_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
         let is_idle = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         let Some(session) = self.sessions.get(&id).cloned().filter(is_idle) else { return Ok(Reply::Done) };
         if self.outages.courtesies.contains(&id) {

@@ -22,7 +22,7 @@ pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 /// The first format with the commands that `keelfs update` needs for large contents and new files.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
 /// From this format on, all leaders know that an idle cluster makes few entries.
-pub(crate) const REST_FORMAT: u32 = 15;
+pub(crate) const IDLE_FORMAT: u32 = 15;
 /// From this format on, expiry can spare what is in use: files that change, and delegations.
 pub(crate) const UNCHANGED_FORMAT: u32 = 16;
 
