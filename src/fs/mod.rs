@@ -59,7 +59,7 @@ pub use interface::transaction::*;
 pub use interface::types::*;
 pub use keelfs_base::timing::{CLOCK_AHEAD_NS_MAX, CLOCK_SKEW_NS_MAX, COURTESY_NS, DELEGATION_LIFETIME_NS};
 pub use queries::subtree::*;
-pub use shadow::{Image, Plan, Receipt, Shadow};
+pub use shadow::{Image, Plan, DelegationStatus, Shadow};
 pub use state::State;
 pub use state::export::{Importer, Item};
 pub use state::locks::Locks;
@@ -70,3 +70,5 @@ pub use state::touched::Object;
 pub use {Allowance as Room, Location as Place, LockStatus as LockStanding, RejectionReason as Unfit, syntax as words};
 #[doc(hidden)]
 pub use fragmentation as wear;
+#[doc(hidden)]
+pub use {DelegationStatus as Receipt, DeletedFilesFilter as FormerPlace, HasUsed as Orphans};

@@ -27,13 +27,13 @@ const ITEM_BYTES: usize = 128;
 
 /// A delegation after its latest entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct DelegationStatus {
     /// `None`: the session has none.
     pub delegation: Option<LogIndex>,
     pub recalled: Option<Cause>,
     /// The leader's clock at that entry.
     pub clock: Timestamp,
-    /// The leader's clock at its response. Earlier releases lack it, so it is sent beside the receipt.
+    /// The leader's clock at its response. Earlier releases lack it, so it is sent beside the status.
     #[serde(skip)]
     pub answered: Option<Timestamp>,
     pub images: Vec<Image>,
@@ -87,14 +87,14 @@ pub enum Plan {
 
 impl State {
     /// `asked`: the inodes of the session's latest grant.
-    pub fn receipt(&self, session: SessionId, asked: &[Ino]) -> Receipt {
+    pub fn delegation_status(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
         let all = &self.delegations;
         let (Some(delegation), Some(queue)) = (all.active.get(&session), all.queues.get(&session)) else {
-            return Receipt { recalled: all.is_view_waiting().then_some(Cause::View), ..Receipt::default() };
+            return DelegationStatus { recalled: all.is_view_waiting().then_some(Cause::View), ..DelegationStatus::default() };
         };
         let granted: BTreeSet<Ino> =
             asked.iter().copied().take(QUEUED_ITEMS_MAX).filter(|ino| all.holds(session, *ino)).collect();
-        Receipt {
+        DelegationStatus {
             delegation: Some(delegation.id),
             recalled: delegation.recalled,
             clock: queue.clock,
@@ -138,16 +138,16 @@ impl Shadow {
         Shadow { state, session, complete, free, numbers: 0..0, has_quotas: false, is_scoped: false, xattr_bytes: 0 }
     }
 
-    pub fn take(&mut self, receipt: Receipt) {
-        self.state.format = receipt.format;
-        self.state.applied = receipt.applied;
-        self.has_quotas = receipt.has_quotas;
-        self.state.wall = self.state.wall.max(receipt.wall);
-        self.is_scoped = receipt.is_scoped;
-        if receipt.numbers.end > self.numbers.end {
-            self.numbers = receipt.numbers;
+    pub fn take(&mut self, status: DelegationStatus) {
+        self.state.format = status.format;
+        self.state.applied = status.applied;
+        self.has_quotas = status.has_quotas;
+        self.state.wall = self.state.wall.max(status.wall);
+        self.is_scoped = status.is_scoped;
+        if status.numbers.end > self.numbers.end {
+            self.numbers = status.numbers;
         }
-        receipt.images.into_iter().for_each(|image| self.add(image));
+        status.images.into_iter().for_each(|image| self.add(image));
     }
 
     fn add(&mut self, Image { ino, inode, names, xattrs, data, locks }: Image) {
@@ -327,4 +327,12 @@ fn names_in(command: &Command) -> impl Iterator<Item = (Ino, &Name)> {
         Operand::Name(parent, name) => Some((parent, name)),
         _ => None,
     })
+}
+
+// Released names.
+impl State {
+    #[doc(hidden)]
+    pub fn receipt(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
+        self.delegation_status(session, asked)
+    }
 }

@@ -3,7 +3,7 @@
 //! An event has the path at its own entry, which costs a walk to the root. The work is bounded: a rescan of everything
 //! stands for a path that is too long, and for a file with too many names.
 
-use crate::interface::description::Follows;
+use crate::interface::description::ImpliedEvent;
 use crate::state::State;
 use crate::{Command, Event, EventKind, Ino, Name, Outcome, Refusal, Reply, Site};
 use keelfs_base::limits::{CLOSED_FILES_MAX, EVENT_NAMES_MAX, PATH_BYTES_MAX};
@@ -25,9 +25,9 @@ impl State {
     /// Record the events that follow from the kind of a command that has succeeded.
     pub(super) fn record_success(&mut self, command: &Command, reply: &Reply) {
         match (command.describe().event, reply) {
-            (Follows::Close, Reply::Attributes(file)) => self.record(EventKind::Close, file.ino),
-            (Follows::Attributes(ino), _) => self.record(EventKind::Attributes, ino),
-            (Follows::Close | Follows::NoEvent, _) => {}
+            (ImpliedEvent::Close, Reply::Attributes(file)) => self.record(EventKind::Close, file.ino),
+            (ImpliedEvent::Attributes(ino), _) => self.record(EventKind::Attributes, ino),
+            (ImpliedEvent::Close | ImpliedEvent::NoEvent, _) => {}
         }
     }
 

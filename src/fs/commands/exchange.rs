@@ -41,7 +41,7 @@ impl State {
             totals.set(inner, beside);
         }
         if was_folder && !self.is_folder(outer) {
-            self.keep_below(entry, outer);
+            self.end_folder_deadlines_below(entry, outer);
         }
         self.record(EventKind::Rescan, outer);
     }

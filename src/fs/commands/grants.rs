@@ -127,7 +127,7 @@ impl State {
 
     /// Add an inode to a delegation, if its place allows that.
     fn lend(&mut self, session: SessionId, delegation: &mut Delegation, ino: Ino) {
-        let (above, names) = (self.derived.names_below(ino), self.derived.links_from(ino, Ino(0)).count() as u64);
+        let (above, names) = (self.derived.directories_above(ino), self.derived.links_from(ino, Ino(0)).count() as u64);
         let all = || above.keys().copied().chain([ino]);
         let new: Vec<Ino> = all().filter(|at| !self.delegations.shares.contains(&(*at, session))).collect();
         let quotas: Vec<Ino> = new.iter().copied().filter(|at| self.quotas.contains(at)).collect();

@@ -63,7 +63,7 @@ impl State {
     }
 
     /// Check whether this start of a node may take part, according to this state. An unknown node may.
-    pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
+    pub fn check_start(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
         let Some(record) = self.nodes.get(&node) else {
             return if node < self.next_node { Err(RejectionReason::Removed { node }) } else { Ok(()) };
         };
@@ -128,7 +128,7 @@ impl State {
     fn record_start(&mut self, node: u64, start: &NodeStart) -> Outcome {
         let known = self.nodes.get(&node).filter(|record| record.member).cloned();
         let known = known.ok_or(Refusal::NotPermitted)?;
-        self.fit(node, start).map_err(|_| Refusal::NotPermitted)?;
+        self.check_start(node, start).map_err(|_| Refusal::NotPermitted)?;
         self.nodes.insert(node, NodeRecord { start: Some(*start), ..known });
         Ok(Reply::Done)
     }
@@ -142,5 +142,13 @@ impl State {
             let record = NodeRecord { holds: report.upto, ..record.clone() };
             self.nodes.insert(report.node, record);
         }
+    }
+}
+
+// Released names.
+impl State {
+    #[doc(hidden)]
+    pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
+        self.check_start(node, start)
     }
 }

@@ -134,18 +134,18 @@ impl State {
     fn keep_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
             if !self.is_in_one_folder(directory) {
-                self.keep(directory);
+                self.end_folder_deadline(directory);
             }
             // The files below have the deadlines that were saved, which may be those of a folder further up.
             let is_in_folder = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
             if before.is_folder(directory) && !self.is_folder(directory) && !is_in_folder {
-                self.keep_below(entry, directory);
+                self.end_folder_deadlines_below(entry, directory);
             }
         }
         for (pair, name) in &plan.swaps {
             for directory in [pair.live, pair.restored] {
                 if let Some(moved) = self.dentry(directory, name).filter(|_| self.folder_of(directory).is_none()) {
-                    self.keep_tree(entry, moved.ino);
+                    self.end_folder_deadlines_in_tree(entry, moved.ino);
                 }
             }
         }

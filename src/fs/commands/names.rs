@@ -219,7 +219,7 @@ impl State {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
         if self.linked_inode(ino).is_err() {
-            self.keep(ino);
+            self.end_folder_deadline(ino);
         }
         self.orphan_if_unlinked(parent, ino);
     }
@@ -229,7 +229,7 @@ impl State {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
         if self.has_quotas() {
-            self.derived.recount_names(&self.derived.names_below(ino), self.weight(ino), Total::ZERO);
+            self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }
         self.without_totals(|state| links.iter().for_each(|(parent, name)| state.remove_name(entry, *parent, name)));
         links.iter().for_each(|(parent, _)| self.drop_link(entry, *parent, ino));

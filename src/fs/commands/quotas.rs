@@ -82,7 +82,7 @@ impl State {
             let total = |bytes| Total { files: 0, bytes }.times(names);
             self.allows(directory, total(added), total(removed))
         };
-        if self.derived.names_below(ino).into_iter().all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+        if self.derived.directories_above(ino).into_iter().all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
     }
 
     /// Check a rename: which inode moves from and to which directory, and which one is at the new name.

@@ -110,7 +110,7 @@ impl State {
     }
 
     fn reserves_above(&self, command: &Command) -> Vec<Blocked> {
-        let upwards = |ino: Ino| self.derived.names_below(ino).into_keys().chain([ino]);
+        let upwards = |ino: Ino| self.derived.directories_above(ino).into_keys().chain([ino]);
         let limited = self.uses(command).into_iter().flat_map(upwards).filter(|at| self.quotas.contains(at));
         limited.flat_map(|at| self.delegations_below(at, Cause::Space)).collect()
     }

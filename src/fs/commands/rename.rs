@@ -94,7 +94,7 @@ impl State {
         let (deleted, has_whiteout) = (replaced.filter(|ino| self.has_one_name(*ino)), whiteout_in.is_some());
         // An editor saves a file by replacing it. That must not make the file temporary.
         if replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside())) {
-            self.keep(moved);
+            self.end_folder_deadline(moved);
         }
         match whiteout_in {
             Some(directory) => {

@@ -76,7 +76,7 @@ impl State {
         changes.check()?;
         let ino = self.create(entry, (parent, &directory), name, kind, (0, 0));
         // A restored inode has only the deadline that was saved with it.
-        self.keep(ino);
+        self.end_folder_deadline(ino);
         self.put_data(entry, ino, (0, length.into()), length);
         self.set_attributes(entry, ino, changes)
     }

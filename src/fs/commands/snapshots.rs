@@ -3,7 +3,7 @@
 //! When disks, memory or the list of snapshots are full, the oldest scheduled snapshots are deleted early. The newest
 //! snapshot of each schedule stays: it may have the last copy of files that were deleted by mistake.
 
-use crate::state::snapshots::{Record, Snapshots};
+use crate::state::snapshots::{SnapshotRecord, Snapshots};
 use crate::state::{Entry, State};
 use crate::{
     ClusterTime, EarlyDeletion, INODE_MASK, LogIndex, NUMBER_MASK, Name, Outcome, Refusal, Reply, Schedule, Shortage,
@@ -90,7 +90,7 @@ impl State {
             return Err(TOO_MANY);
         }
         let tree = self.tree_to_keep();
-        let record = Record {
+        let record = SnapshotRecord {
             name: name.clone(),
             schedule: schedule.cloned(),
             number,

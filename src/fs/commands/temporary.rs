@@ -31,7 +31,7 @@ impl State {
             }
         });
         if was_folder && !self.is_folder(ino) {
-            self.keep_below(entry, ino);
+            self.end_folder_deadlines_below(entry, ino);
             self.mark_moved(entry, ino);
         }
         Ok(Reply::Done)
@@ -96,37 +96,37 @@ impl State {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
-            self.keep(ino);
+            self.end_folder_deadline(ino);
             self.expire_with_folder(entry, parent, ino);
         } else if inode.expires_inside() && self.derived.parents_from(ino, Ino(0)).any(is_elsewhere) {
-            self.keep(ino);
+            self.end_folder_deadline(ino);
         }
     }
 
     /// An inode has moved from one directory to another.
     pub(super) fn after_move(&mut self, entry: &Entry, ino: Ino, from: Ino, to: Ino) {
         if self.is_folder_boundary(from, to) && self.folder_of(from).is_some() {
-            self.keep_tree(entry, ino);
+            self.end_folder_deadlines_in_tree(entry, ino);
         }
     }
 
     /// End the deadline that an inode has from its folder.
-    pub(super) fn keep(&mut self, ino: Ino) {
+    pub(super) fn end_folder_deadline(&mut self, ino: Ino) {
         if self.inodes.get(&ino).is_some_and(Inode::expires_inside) {
             self.put_deadline(ino, ExpirySetting::Unset);
         }
     }
 
     /// The same for an inode and all that is below it. A folder takes the deadlines of its files along.
-    pub(super) fn keep_tree(&mut self, entry: &Entry, ino: Ino) {
-        self.keep(ino);
+    pub(super) fn end_folder_deadlines_in_tree(&mut self, entry: &Entry, ino: Ino) {
+        self.end_folder_deadline(ino);
         if !self.is_folder(ino) && !bugs::is_enabled(Bug::ExpiryFollowsDirectory) {
-            self.keep_below(entry, ino);
+            self.end_folder_deadlines_below(entry, ino);
         }
     }
 
     /// The same for all that is below a directory, except in the folders there.
-    pub(super) fn keep_below(&mut self, entry: &Entry, top: Ino) {
+    pub(super) fn end_folder_deadlines_below(&mut self, entry: &Entry, top: Ino) {
         let mut left = vec![top];
         while let Some(directory) = left.pop() {
             for ino in self.entries_of(directory).map(|(_, dentry)| dentry.ino).collect_vec() {
@@ -140,7 +140,7 @@ impl State {
                         self.mark_moved(entry, parent);
                     }
                 }
-                self.keep(ino);
+                self.end_folder_deadline(ino);
             }
         }
     }

@@ -58,7 +58,7 @@ pub struct PathActivity {
 
 /// The part of the tree in which deleted files had their last name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerPlace {
+pub struct DeletedFilesFilter {
     /// These inodes, and all that is or was below them.
     pub within: Vec<Ino>,
     /// Also the directories that were deleted directly in this one. Their names are unknown.

@@ -15,7 +15,7 @@ use super::types::{
     FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UNCHANGED_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT,
 };
 use Cost::{Cheap, Costly};
-use Follows::NoEvent;
+use ImpliedEvent::NoEvent;
 use Increase::{Grows, GrowsByBody, NoGrowth};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
 use Operands::{AtLeast, Only};
@@ -35,7 +35,7 @@ pub(crate) struct Description<'a> {
     /// It can add data, inodes or attributes, so it is refused while the disks are full.
     pub grows: bool,
     pub cost: Cost<'a>,
-    pub event: Follows,
+    pub event: ImpliedEvent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,7 @@ pub(crate) enum Cost<'a> {
 
 /// The event that follows from the success of a command. Changes of names and contents record their own.
 #[derive(Clone, Copy)]
-pub(crate) enum Follows {
+pub(crate) enum ImpliedEvent {
     NoEvent,
     Attributes(Ino),
     /// Of the file in the reply.
@@ -120,7 +120,7 @@ fn since<'a>(
     payload: Payload,
     growth: Increase,
     cost: Cost<'a>,
-    event: Follows,
+    event: ImpliedEvent,
 ) -> Description<'a> {
     let touches_more = matches!(operands, AtLeast(_));
     let (Only(operands) | AtLeast(operands)) = operands;
@@ -178,12 +178,12 @@ impl Command {
             }
             Command::Replace { ino, expiry, length, .. } => {
                 let cost = Cost::Extents(*ino, 0, u64::MAX);
-                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, Follows::Close)
+                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, ImpliedEvent::Close)
             }
             Command::Put { parent, name, expiry, length, .. } => {
                 let operands = Only([Name(*parent, name)]);
                 let cost = Cost::ExtentsAt(*parent, name);
-                since(expiry.format(), Writers, operands, Body(*length), Grows, cost, Follows::Close)
+                since(expiry.format(), Writers, operands, Body(*length), Grows, cost, ImpliedEvent::Close)
             }
             Command::Allocate { ino, mode, .. } => {
                 let only_frees = matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse);
@@ -202,25 +202,25 @@ impl Command {
                 // inode's attributes bounds the space that the records take.
                 let is_record = *ino == Ino::ROOT && name.starts_with(NIGHTLY_RECORD_PREFIX.as_bytes());
                 let growth = if is_record { NoGrowth } else { Grows };
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, Follows::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, ImpliedEvent::Attributes(*ino))
             }
             Command::SetAcl { ino, acl, .. } => {
                 let growth = if acl.is_some() { Grows } else { NoGrowth };
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, Follows::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, ImpliedEvent::Attributes(*ino))
             }
             Command::RemoveXattr { ino, .. } | Command::SetReplaceIf { ino, .. } => {
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
             }
             Command::SetExpiry { ino, expiry } => {
-                since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+                since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
             }
             // It may end a folder for temporary files.
             Command::SetDefaultTtl { ino, .. } => {
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, Follows::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, ImpliedEvent::Attributes(*ino))
             }
             Command::SetEphemeral { ino, .. } => {
                 let operands = Only([WithDirectories(*ino)]);
-                since(FORMAT_MIN, Writers, operands, NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+                since(FORMAT_MIN, Writers, operands, NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
             }
             Command::Lock { ino, mode, .. } => {
                 let senders = if *mode == LockMode::Exclusive { Writers } else { Readers };
@@ -237,7 +237,7 @@ impl Command {
                 since(3, Writers, operands, NoBody, Grows, Cheap, NoEvent)
             }
             Command::SetQuota { ino, .. } => {
-                since(5, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, Follows::Attributes(*ino))
+                since(5, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, ImpliedEvent::Attributes(*ino))
             }
             Command::ExchangeEntries { directory, .. } => {
                 since(5, Writers, AtLeast([Tree(*directory)]), NoBody, NoGrowth, Costly, NoEvent)
@@ -257,7 +257,7 @@ impl Command {
             Command::Transaction(transaction) => transaction.describe(),
             Command::PutFile { parent, source, name, expiry, .. } => {
                 let operands = Only([Name(*parent, &source.0), Name(*parent, name)]);
-                since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, Follows::Close)
+                since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, ImpliedEvent::Close)
             }
             Command::Barrier => since(8, Writers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
             Command::Queued(queued) => queued.describe(),
@@ -282,18 +282,18 @@ impl Command {
                 since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)
             }
             Command::SetInsideTtl { ino, .. } => {
-                let event = Follows::Attributes(*ino);
+                let event = ImpliedEvent::Attributes(*ino);
                 since(TEMPORARY_FOLDERS_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, event)
             }
             Command::SetUnchangedTtl { ino, .. } => {
-                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
             }
             Command::ReplaceStaged { ino, pieces, .. } => {
                 let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));
-                since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, Follows::Close)
+                since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, ImpliedEvent::Close)
             }
             Command::SetNamelessExpiry { ino, .. } => {
-                since(UPDATES_FORMAT, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+                since(UPDATES_FORMAT, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
             }
         }
     }

@@ -81,7 +81,7 @@ pub enum SnapshotCommand {
     },
 }
 
-/// Whether another snapshot fits into the memory and on the disks. The leader [fills it in](crate::State::judge):
+/// Whether another snapshot fits into the memory and on the disks. The leader [fills it in](crate::State::fill_verdict):
 /// the answer needs a comparison of trees, for which all writers would wait if the entry made it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {

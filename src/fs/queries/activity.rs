@@ -4,7 +4,7 @@
 use crate::interface::description::Operand;
 use crate::state::State;
 use crate::{
-    Activity, ClientActivity, ClientKind, Command, FormerPlace, Ino, Load, OUTAGES_FORMAT, PathActivity, Queued,
+    Activity, ClientActivity, ClientKind, Command, DeletedFilesFilter, Ino, Load, OUTAGES_FORMAT, PathActivity, Queued,
     QueuedStep, Request, SessionId,
 };
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl State {
 
     /// The labels of the mounts that may have a file open which was deleted at this place. A mount holds each deleted
     /// file until it has answered that it does not use the file.
-    pub fn users_of_deleted(&self, place: &FormerPlace) -> Vec<String> {
+    pub fn users_of_deleted(&self, place: &DeletedFilesFilter) -> Vec<String> {
         let is_user = |session: &SessionId| {
             let mut orphans = self.holds_of(*session, Ino(0)).take(ORPHANS_EXAMINED_MAX);
             orphans.any(|orphan| self.was_at(orphan, place))
@@ -56,7 +56,7 @@ impl State {
         users.filter_map(|session| self.session_label(session).map(String::from)).collect()
     }
 
-    fn was_at(&self, orphan: Ino, place: &FormerPlace) -> bool {
+    fn was_at(&self, orphan: Ino, place: &DeletedFilesFilter) -> bool {
         // The orphan, the deleted directories above it, and the first directory that still exists.
         let chain: Vec<Ino> = [orphan].into_iter().chain(self.last_parents.above(orphan)).collect();
         let [.., outermost, existing] = chain[..] else { return false };

@@ -67,7 +67,7 @@ impl State {
     }
 
     /// Fill in the verdict of a command that takes a snapshot.
-    pub fn judge(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
+    pub fn fill_verdict(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
         let (running, verdict) = match command {
             SnapshotCommand::Create { verdict, .. } => (None, verdict),
             SnapshotCommand::RunSchedule { schedule, verdict, .. } => (Some(&*schedule), verdict),
@@ -97,11 +97,11 @@ impl State {
 
     /// What a leader proposes while the disks are full: the fewest of the oldest scheduled snapshots that make space
     /// for a write. `None`: their loss would be in vain.
-    pub fn relief_for_disks(&self) -> Option<SnapshotCommand> {
-        self.relief_for_disks_with(&|_| None)
+    pub fn deletion_for_full_disks(&self) -> Option<SnapshotCommand> {
+        self.deletion_for_full_disks_with(&|_| None)
     }
 
-    pub fn relief_for_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
+    pub fn deletion_for_full_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
         let spared = self.snapshots.newest_of_schedules(None);
         let staying: Vec<&Snapshot> =
             self.snapshots.all().iter().filter(|snapshot| !snapshot.record.is_expendable(&spared)).collect();
@@ -187,4 +187,22 @@ fn beside_inode(old: &Inode, new: Option<&Inode>) -> u64 {
     let passed = new.map_or(0, gone).saturating_sub(gone(old));
     let copied = passed.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());
     copied.saturating_mul(ITEM_BYTES / 2).saturating_add(old.target_bytes() as u64)
+}
+
+// Released names.
+impl State {
+    #[doc(hidden)]
+    pub fn judge(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
+        self.fill_verdict(command, are_disks_full)
+    }
+
+    #[doc(hidden)]
+    pub fn relief_for_disks(&self) -> Option<SnapshotCommand> {
+        self.deletion_for_full_disks()
+    }
+
+    #[doc(hidden)]
+    pub fn relief_for_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
+        self.deletion_for_full_disks_with(lengths)
+    }
 }

@@ -1,7 +1,7 @@
 //! Queries about snapshots, and in them.
 
 use crate::state::State;
-use crate::state::snapshots::Record;
+use crate::state::snapshots::SnapshotRecord;
 use crate::state::trees::Snapshot;
 use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
@@ -9,7 +9,7 @@ impl State {
     /// The snapshots in which this directory is at or below `within`, oldest first.
     pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
         let entry = |Snapshot { record, tree, .. }: &Snapshot| {
-            let Record { name, schedule, number, index, clock: time, .. } = record.clone();
+            let SnapshotRecord { name, schedule, number, index, clock: time, .. } = record.clone();
             let directory = tree.directory(ino).ok()?.attributes(ino.in_snapshot(number));
             if !tree.is_ancestor_or_self(within, ino) {
                 return None;

@@ -9,7 +9,7 @@
 //! * The directory is what its path refers to at the time of each request. If it is renamed, the client finds nothing
 //!   until the path exists again.
 //! * An inode with several names lies within the directory if one of them does. The others are not counted as links.
-//! * An inode without a name lies within the directory if the client has used it before ([`Orphans`]), and its last
+//! * An inode without a name lies within the directory if the client has used it before ([`HasUsed`]), and its last
 //!   name was there. If that is not known, the client must have seen its present content: it may have been moved out,
 //!   and then written to.
 //! * Of a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
@@ -34,7 +34,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// Whether a client has used this inode while it had a name within the directory, with this version of its content.
-pub type Orphans<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
+pub type HasUsed<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
 
 /// A directory in one state.
 pub struct Subtree<'a> {
@@ -42,7 +42,7 @@ pub struct Subtree<'a> {
     root: Ino,
     /// The names that lead to the directory.
     above: Vec<Object>,
-    orphans: Orphans<'a>,
+    has_used: HasUsed<'a>,
     branch: Branch<'a>,
     /// How many names lie within the directory, of each file with several that was shown. A listing may show one file
     /// many times.
@@ -70,7 +70,7 @@ impl<T> Dependent<T> {
 
 impl State {
     /// The directory at this path. Symbolic links are not followed.
-    pub fn subtree<'a>(&'a self, path: &[u8], orphans: Orphans<'a>) -> Result<Subtree<'a>, Refusal> {
+    pub fn subtree<'a>(&'a self, path: &[u8], has_used: HasUsed<'a>) -> Result<Subtree<'a>, Refusal> {
         let (mut root, mut above) = (Ino::ROOT, Vec::new());
         for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
             let name = Name::new(component).map_err(|_| Refusal::Invalid)?;
@@ -80,13 +80,13 @@ impl State {
         }
         self.directory(root)?;
         let branch = Branch::new(&self.derived, root);
-        Ok(Subtree { state: self, root, above, orphans, branch, links: RefCell::default() })
+        Ok(Subtree { state: self, root, above, has_used, branch, links: RefCell::default() })
     }
 
     /// The command of a client that may use only the directory at this path, as the cluster is to execute it. Fails if
     /// it names something outside.
-    pub fn admit(&self, command: &Command, path: &[u8], orphans: Orphans) -> Dependent<Result<Command, Refusal>> {
-        match (self.subtree(path, orphans), command) {
+    pub fn admit(&self, command: &Command, path: &[u8], has_used: HasUsed) -> Dependent<Result<Command, Refusal>> {
+        match (self.subtree(path, has_used), command) {
             // These need no place. They can end only what their own session has.
             (
                 _,
@@ -168,7 +168,7 @@ impl Subtree<'_> {
 
     fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
         let was_within = self.state.last_parents.above(ino).any(|directory| self.branch.contains(directory));
-        (self.orphans)(ino, if was_within { LogIndex(0) } else { version })
+        (self.has_used)(ino, if was_within { LogIndex(0) } else { version })
     }
 
     fn shows_all(&self) -> bool {

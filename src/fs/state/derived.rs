@@ -70,7 +70,7 @@ impl Derived {
         }
         if self.totals.is_some() && old.allocated() != new.allocated() {
             let bytes = |inode: &Inode| Total { files: 0, bytes: inode.allocated() };
-            self.recount_names(&self.names_below(ino), bytes(old), bytes(new));
+            self.recount_names(&self.directories_above(ino), bytes(old), bytes(new));
         }
     }
 
@@ -122,7 +122,7 @@ impl Derived {
         self.totals = Some(totals);
     }
 
-    /// Each name of an inode counts for `new` instead of `old`. `names` is from [`Derived::names_below`].
+    /// Each name of an inode counts for `new` instead of `old`. `names` is from [`Derived::directories_above`].
     pub(crate) fn recount_names(&mut self, names: &BTreeMap<Ino, u64>, old: Total, new: Total) {
         let Some(totals) = &mut self.totals else { return };
         for (directory, names) in names {
@@ -147,7 +147,7 @@ impl Derived {
 
     /// All directories above the names of an inode, each with the number of these names below it. A directory is
     /// visited once, and not once for each name.
-    pub(crate) fn names_below(&self, ino: Ino) -> BTreeMap<Ino, u64> {
+    pub(crate) fn directories_above(&self, ino: Ino) -> BTreeMap<Ino, u64> {
         let mut names = BTreeMap::<Ino, u64>::new();
         // Each directory with its parent, which comes earlier in this list.
         let mut downwards = Vec::new();

@@ -20,7 +20,7 @@ use super::locks::InodeLocks;
 use super::older::Older;
 use super::outages::{Courtesy, Outages};
 use super::records::{Dentry, Extent, NodeRecord, Session};
-use super::snapshots::{Counters, Record, Snapshots};
+use super::snapshots::{Counters, SnapshotRecord, Snapshots};
 use super::witnesses::Witnesses;
 use crate::{
     Broken, ClusterTime, EarlyDeletion, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, MountProfile, Name, Outcome,
@@ -63,7 +63,7 @@ pub enum Item {
     Shares(Vec<((Ino, SessionId), Share)>),
     /// These three since format 10. The newest snapshot comes first.
     Schedules(Counters, Vec<(Name, Schedule)>),
-    Snapshot(Record),
+    Snapshot(SnapshotRecord),
     Older(Vec<Older>),
     /// Since format 11.
     Losses(Vec<Loss>),
@@ -209,7 +209,7 @@ pub struct Importer {
     state: State,
     header: Option<Header>,
     /// Newest first. With the first one, `state` is complete and has its derived indexes.
-    snapshots: Vec<(Record, State)>,
+    snapshots: Vec<(SnapshotRecord, State)>,
     ended: bool,
 }
 
@@ -243,7 +243,7 @@ impl Importer {
         Ok(())
     }
 
-    fn begin_snapshot(&mut self, record: Record) -> Result<(), Broken> {
+    fn begin_snapshot(&mut self, record: SnapshotRecord) -> Result<(), Broken> {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
             Some((_, newer)) => newer.frozen(&record),

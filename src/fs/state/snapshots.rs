@@ -30,7 +30,7 @@ pub struct Counters {
 
 #[derive(Clone)]
 pub(crate) struct Snapshot<Tree> {
-    pub record: Record,
+    pub record: SnapshotRecord,
     pub tree: Arc<Tree>,
     /// Caches the charge against the next newer snapshot. Clones of the state share the cell, so a snapshot must get a
     /// new cell whenever its successor changes.
@@ -38,7 +38,7 @@ pub(crate) struct Snapshot<Tree> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct SnapshotRecord {
     pub(crate) name: Name,
     pub(crate) schedule: Option<Name>,
     /// A part of the numbers of its inodes.
@@ -51,7 +51,7 @@ pub struct Record {
     pub(crate) hash: u128,
 }
 
-impl Record {
+impl SnapshotRecord {
     /// Whether the cluster may delete this snapshot to make room.
     pub(crate) fn is_expendable(&self, spared: &BTreeSet<LogIndex>) -> bool {
         self.schedule.is_some() && !spared.contains(&self.index)
@@ -69,12 +69,12 @@ impl<Tree: Clone> Snapshots<Tree> {
         &self.list
     }
 
-    pub fn records(&self) -> impl DoubleEndedIterator<Item = &Record> {
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = &SnapshotRecord> {
         self.list.iter().map(|snapshot| &snapshot.record)
     }
 
     /// It must be the newest one.
-    pub fn push(&mut self, record: Record, tree: Tree) {
+    pub fn push(&mut self, record: SnapshotRecord, tree: Tree) {
         self.hash = self.hash.wrapping_add(hash_of(&record));
         let list = Arc::make_mut(&mut self.list);
         // In a clone of the state, another snapshot may follow it.
@@ -84,7 +84,7 @@ impl<Tree: Clone> Snapshots<Tree> {
         list.push(Snapshot { record, tree: Arc::new(tree), charge: Arc::default() });
     }
 
-    pub fn remove(&mut self, is_removed: impl Fn(&Record) -> bool) {
+    pub fn remove(&mut self, is_removed: impl Fn(&SnapshotRecord) -> bool) {
         let mut kept: Vec<Snapshot<Tree>> = Vec::new();
         for snapshot in self.list.iter() {
             if is_removed(&snapshot.record) {
@@ -114,10 +114,10 @@ impl<Tree: Clone> Snapshots<Tree> {
     /// Remove as many of the oldest snapshots of a schedule as its next one needs.
     pub fn rotate(&mut self, schedule: &Name) {
         let keep = self.schedules.get(schedule).map_or(u32::MAX, |found| found.keep);
-        let is_own = |record: &Record| record.schedule.as_ref() == Some(schedule);
+        let is_own = |record: &SnapshotRecord| record.schedule.as_ref() == Some(schedule);
         let staying = keep.saturating_sub(1) as usize;
         let newest_to_remove = self.records().filter(|record| is_own(record)).nth_back(staying);
-        if let Some(&Record { index: through, .. }) = newest_to_remove {
+        if let Some(&SnapshotRecord { index: through, .. }) = newest_to_remove {
             self.remove(|record| is_own(record) && record.index <= through);
         }
     }

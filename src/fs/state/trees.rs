@@ -3,7 +3,7 @@
 use super::State;
 use super::derived::Derived;
 use super::hash::hash_of;
-use super::snapshots::{self, Record};
+use super::snapshots::{self, SnapshotRecord};
 use crate::{Ino, LogIndex, Refusal};
 
 pub(crate) type Snapshot = snapshots::Snapshot<State>;
@@ -22,12 +22,12 @@ impl State {
     }
 
     /// This tree as that of a snapshot.
-    pub(crate) fn frozen(&self, record: &Record) -> State {
+    pub(crate) fn frozen(&self, record: &SnapshotRecord) -> State {
         let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, .. } =
             self.clone();
         let Derived { cookies, links, bodies, allocated, .. } = derived;
         let derived = Derived { cookies, links, bodies, allocated, ..Derived::default() };
-        let Record { index: applied, cluster, clock, .. } = *record;
+        let SnapshotRecord { index: applied, cluster, clock, .. } = *record;
         let mut empty = State { is_snapshot: true, applied, cluster, clock, ..State::without_root() };
         empty.snapshots.counters.shared_extents = record.shared_extents;
         State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, ..empty }

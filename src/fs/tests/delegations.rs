@@ -39,8 +39,8 @@ impl Borrower {
             within: self.within,
         };
         self.send(fs, QueuedStep::Grant(grant)).unwrap();
-        let receipt = fs.state.receipt(self.shadow.session(), inodes);
-        receipt.delegation.inspect(|_| self.shadow.take(receipt));
+        let status = fs.state.delegation_status(self.shadow.session(), inodes);
+        status.delegation.inspect(|_| self.shadow.take(status));
         inodes.iter().all(|ino| self.shadow.holds(*ino))
     }
 
@@ -194,7 +194,7 @@ fn whoever_enters_the_reserve_of_a_quota_recalls_it() {
         let recalls = [(); 3].map(|()| {
             _ = if is_queued { borrower.run(&mut fs, USER, &append).unwrap() } else { fs.run(append.clone()) };
             borrower.flush(&mut fs);
-            fs.state.receipt(borrower.shadow.session(), &[]).recalled
+            fs.state.delegation_status(borrower.shadow.session(), &[]).recalled
         });
         assert_eq!(recalls, [None, None, Some(Cause::Space)]);
         borrower.give_back(&mut fs);

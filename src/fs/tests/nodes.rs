@@ -40,12 +40,12 @@ impl TestFs {
 fn a_wiped_directory_and_an_old_copy_are_rejected_and_a_restart_is_admitted() {
     let mut fs = TestFs::with_members(&[1, 2, 3]);
     fs.start_node(2, start(7, 5, 50, 0)).unwrap();
-    assert_eq!(fs.state.fit(2, &start(7, 5, 50, 0)), Ok(()), "the same run connects again");
-    assert_eq!(fs.state.fit(2, &start(7, 6, 60, 0)), Ok(()), "a restart");
-    assert_eq!(fs.state.fit(2, &start(8, 1, 10, 0)), Err(RejectionReason::Wiped { node: 2 }));
+    assert_eq!(fs.state.check_start(2, &start(7, 5, 50, 0)), Ok(()), "the same run connects again");
+    assert_eq!(fs.state.check_start(2, &start(7, 6, 60, 0)), Ok(()), "a restart");
+    assert_eq!(fs.state.check_start(2, &start(8, 1, 10, 0)), Err(RejectionReason::Wiped { node: 2 }));
     // A copy made before the known start gets the same incarnation with another run, or a lower one.
-    assert_eq!(fs.state.fit(2, &start(7, 5, 51, 9)), Err(RejectionReason::OldStart { node: 2, found: 5, known: 5 }));
-    assert_eq!(fs.state.fit(2, &start(7, 4, 40, 9)), Err(RejectionReason::OldStart { node: 2, found: 4, known: 5 }));
+    assert_eq!(fs.state.check_start(2, &start(7, 5, 51, 9)), Err(RejectionReason::OldStart { node: 2, found: 5, known: 5 }));
+    assert_eq!(fs.state.check_start(2, &start(7, 4, 40, 9)), Err(RejectionReason::OldStart { node: 2, found: 4, known: 5 }));
     // Such a start cannot be recorded either.
     for rejected in [start(8, 9, 90, 9), start(7, 5, 51, 9), start(7, 4, 40, 9)] {
         assert_eq!(fs.start_node(2, rejected), Err(Refusal::NotPermitted));
@@ -59,9 +59,9 @@ fn a_copy_made_during_the_last_run_is_recognized_by_the_end_of_its_log() {
     fs.start_node(2, start(7, 1, 10, 0)).unwrap();
     (0..20).for_each(|_| drop(fs.propose(Command::Tick)));
     fs.report_durable(2, 10, 15);
-    assert_eq!(fs.state.fit(2, &start(7, 2, 20, 14)), Err(RejectionReason::OldLog { node: 2, found: 14, known: 15 }));
-    assert_eq!(fs.state.fit(2, &start(7, 2, 20, 15)), Ok(()));
-    assert_eq!(fs.state.fit(2, &start(7, 1, 10, 0)), Ok(()), "the log of the known run has grown since its start");
+    assert_eq!(fs.state.check_start(2, &start(7, 2, 20, 14)), Err(RejectionReason::OldLog { node: 2, found: 14, known: 15 }));
+    assert_eq!(fs.state.check_start(2, &start(7, 2, 20, 15)), Ok(()));
+    assert_eq!(fs.state.check_start(2, &start(7, 1, 10, 0)), Ok(()), "the log of the known run has grown since its start");
     // Ignored: lower indexes, other runs, and entries that are not committed.
     fs.report_durable(2, 10, 12);
     fs.report_durable(2, 11, 20);
@@ -75,22 +75,22 @@ fn a_copy_made_during_the_last_run_is_recognized_by_the_end_of_its_log() {
 #[test]
 fn node_ids_are_never_reused_and_a_removed_node_stays_removed() {
     let mut fs = TestFs::with_members(&[1, 2, 5]);
-    assert_eq!(fs.state.fit(6, &start(1, 1, 1, 0)), Ok(()), "unknown so far");
+    assert_eq!(fs.state.check_start(6, &start(1, 1, 1, 0)), Ok(()), "unknown so far");
     let six = fs.allocate();
     assert_eq!(six, 6);
-    assert_eq!(fs.state.fit(six, &start(1, 1, 1, 0)), Ok(()), "allocated, but not yet a member");
+    assert_eq!(fs.state.check_start(six, &start(1, 1, 1, 0)), Ok(()), "allocated, but not yet a member");
     assert_eq!(fs.start_node(six, start(1, 1, 1, 0)), Err(Refusal::NotPermitted));
     fs.members(&[1, 2, 5, six]);
     fs.start_node(six, start(1, 1, 1, 0)).unwrap();
     fs.members(&[1, 2, six]);
-    assert_eq!(fs.state.fit(5, &start(1, 9, 9, 900)), Err(RejectionReason::Removed { node: 5 }));
+    assert_eq!(fs.state.check_start(5, &start(1, 9, 9, 900)), Err(RejectionReason::Removed { node: 5 }));
     assert_eq!(
         fs.state.node_start(six),
         Some(&start(1, 1, 1, 0)),
         "its record is not affected by changes of other members"
     );
     fs.members(&[1, 2]);
-    assert_eq!(fs.state.fit(six, &start(1, 2, 2, 0)), Err(RejectionReason::Removed { node: six }));
+    assert_eq!(fs.state.check_start(six, &start(1, 2, 2, 0)), Err(RejectionReason::Removed { node: six }));
     assert_eq!(fs.allocate(), 7);
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl TestFs {
     /// As a leader does it.
     pub(super) fn manage(&mut self, mut command: SnapshotCommand) -> Outcome {
-        self.state.judge(&mut command, false);
+        self.state.fill_verdict(&mut command, false);
         let command = Command::Snapshot(command);
         if command.is_for_nodes() { self.propose(command) } else { self.run_unchecked(command) }
     }
@@ -164,13 +164,13 @@ fn full_disks_cost_only_the_snapshots_that_free_space() {
     fs.scheduled("1");
     fs.write(file, 0, length);
     fs.scheduled("2");
-    assert_eq!(fs.state.relief_for_disks(), None);
+    assert_eq!(fs.state.deletion_for_full_disks(), None);
     fs.write(file, 0, length);
     fs.scheduled("3");
     fs.write(file, 0, length);
     assert!(fs.state.snapshot_sizes().values().map(|size| size.disk_bytes >> 20).eq([0, 1, 1, 1]));
-    fs.manage(fs.state.relief_for_disks().unwrap()).unwrap();
-    assert_eq!((fs.snapshots(), fs.state.relief_for_disks()), ("manual 3".into(), None));
+    fs.manage(fs.state.deletion_for_full_disks().unwrap()).unwrap();
+    assert_eq!((fs.snapshots(), fs.state.deletion_for_full_disks()), ("manual 3".into(), None));
 }
 
 /// The schedule `rare` has one snapshot, and `often` has three later ones. Each snapshot keeps a body of its own.
@@ -194,7 +194,7 @@ fn no_shortage_costs_the_newest_snapshot_of_a_schedule() {
     let outcome = |fs: &TestFs| (fs.snapshots(), reimport(&fs.state).early_deletion().map(|it| it.shortage));
     let mut fs = with_two_schedules(TestFs::with_newest_format());
     assert_eq!(outcome(&fs), ("rare 1 2 3".into(), None));
-    while let Some(relief) = fs.state.relief_for_disks() {
+    while let Some(relief) = fs.state.deletion_for_full_disks() {
         fs.manage(relief).unwrap();
     }
     assert_eq!(outcome(&fs), ("rare 3".into(), Some(Shortage::Disks)));

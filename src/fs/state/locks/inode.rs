@@ -22,7 +22,7 @@ impl Claimant {
 
 /// A held lock, with the fencing token of its grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct HeldLock {
     pub lock: LockHolder,
     pub generation: u64,
 }
@@ -39,7 +39,7 @@ pub struct Held {
 /// L6  The number of held locks and the weight of all waiters together are at most [`LOCKS_PER_INODE_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InodeLocks {
-    held: Vec<Held>,
+    held: Vec<HeldLock>,
     /// In the order of arrival.
     waiting: Vec<LockHolder>,
     /// The fencing token of the last exclusive grant. 0: there was none.
@@ -51,7 +51,7 @@ impl InodeLocks {
         self.generation
     }
 
-    pub fn held(&self) -> &[Held] {
+    pub fn held(&self) -> &[HeldLock] {
         &self.held
     }
 
@@ -60,7 +60,7 @@ impl InodeLocks {
     }
 
     /// The first held lock, by start, that conflicts with this request.
-    pub fn conflict(&self, request: &LockHolder) -> Option<&Held> {
+    pub fn conflict(&self, request: &LockHolder) -> Option<&HeldLock> {
         self.held.iter().find(|held| conflicts(&held.lock, request))
     }
 
@@ -71,7 +71,7 @@ impl InodeLocks {
 
     /// Whether an unlock of this range would split a held range and exceed the limit.
     pub fn cannot_split(&self, request: &LockHolder) -> bool {
-        let inside = |held: &&Held| {
+        let inside = |held: &&HeldLock| {
             let LockRange { start, end } = held.lock.range;
             same_owner(&held.lock, request) && start < request.range.start && request.range.end < end
         };
@@ -188,7 +188,7 @@ impl InodeLocks {
 
     /// Whether the grant would turn an exclusive range of the owner into a shared one.
     fn would_downgrade(&self, request: &LockHolder) -> bool {
-        let older = |h: &&Held| same_owner(&h.lock, request) && overlap(h.lock.range, request.range);
+        let older = |h: &&HeldLock| same_owner(&h.lock, request) && overlap(h.lock.range, request.range);
         request.mode == LockMode::Shared && self.held.iter().filter(older).any(|h| h.lock.mode == LockMode::Exclusive)
     }
 
@@ -213,13 +213,13 @@ impl InodeLocks {
             }
             !joins
         });
-        self.insert(Held { lock: merged, generation: self.generation });
+        self.insert(HeldLock { lock: merged, generation: self.generation });
         self.generation
     }
 
     /// Remove the range from the held locks of its owner.
     fn clear(&mut self, request: &LockHolder) {
-        let (own, others): (Vec<Held>, Vec<Held>) =
+        let (own, others): (Vec<HeldLock>, Vec<HeldLock>) =
             self.held.iter().partition(|h| same_owner(&h.lock, request) && overlap(h.lock.range, request.range));
         if own.is_empty() {
             return;
@@ -227,12 +227,12 @@ impl InodeLocks {
         self.held = others;
         for held in own {
             for range in remainder(held.lock.range, request.range).into_iter().flatten() {
-                self.insert(Held { lock: LockHolder { range, ..held.lock }, ..held });
+                self.insert(HeldLock { lock: LockHolder { range, ..held.lock }, ..held });
             }
         }
     }
 
-    fn insert(&mut self, held: Held) {
+    fn insert(&mut self, held: HeldLock) {
         let location = self.held.partition_point(|other| order(&other.lock) < order(&held.lock));
         self.held.insert(location, held);
     }
