@@ -1,7 +1,7 @@
 //! What to rewrite on disks that are nearly full.
 //!
-//! A body may be spread over many windows, and is freed only with the last of them. So here whole bodies are chosen,
-//! and all their users are rewritten together.
+//! A body may be spread over many windows, and is freed only when the last of them is rewritten. Nearly full disks
+//! cannot wait for that. So here whole bodies are chosen, and all extents that use them are rewritten together.
 
 use super::policy::{GAIN_BYTES_MIN, RewritePolicy, commands, copied};
 use crate::{LogIndex, Rewrite};
@@ -11,27 +11,43 @@ use std::collections::BTreeSet;
 /// A body is chosen only if at most so many thousandths of it are used.
 const USED_SHARE_MAX: u64 = 750;
 
+/// A body whose rewrite would free space. The order is by `used_share` first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    /// How many thousandths of the body are used.
+    used_share: u64,
+    index: LogIndex,
+    used_bytes: u64,
+}
+
 impl RewritePolicy<'_> {
-    /// The rewrites of at most `budget` bytes that free most, in the bodies up to `last`. Visits all extents.
+    /// The rewrites that free most, of the bodies up to the entry `last`. Together they write at most `budget` bytes.
+    /// This visits all extents.
     pub fn rewrites_for_full_disks(&self, last: LogIndex, mut budget: u64) -> Vec<Rewrite> {
-        let candidates = self.state.derived.bodies.range(..=last).filter_map(|(index, used)| {
-            let length = u64::from((self.body_length)(*index)?);
-            let share = used.saturating_mul(1000).checked_div(length)?;
-            let frees = share <= USED_SHARE_MAX && length.saturating_sub(*used) >= GAIN_BYTES_MIN.unsigned_abs();
-            (frees && !self.state.is_in_snapshot(*index)).then_some((share, *index, *used))
-        });
+        let bodies = self.state.derived.bodies.range(..=last);
+        let candidates = bodies.filter_map(|(index, used_bytes)| self.candidate(*index, *used_bytes));
         let mut chosen = BTreeSet::new();
-        for (_, index, used) in candidates.sorted_unstable() {
-            let Some(rest) = budget.checked_sub(used) else { break };
-            budget = rest;
+        for Candidate { index, used_bytes, .. } in candidates.sorted_unstable() {
+            let Some(left) = budget.checked_sub(used_bytes) else { break };
+            budget = left;
             chosen.insert(index);
         }
+
         let users = self.state.extents.iter().filter(|(_, extent)| chosen.contains(&extent.index));
         let mut rewrites = Vec::new();
         for (ino, extents) in &users.chunk_by(|((ino, _), _)| *ino) {
             rewrites.extend(commands(ino, extents.map(|((_, start), extent)| copied(*start, extent))));
         }
         rewrites
+    }
+
+    /// `None` if the body cannot be read, would free too little, or stays for a snapshot anyway.
+    fn candidate(&self, index: LogIndex, used_bytes: u64) -> Option<Candidate> {
+        let length = u64::from((self.body_length)(index)?);
+        let used_share = used_bytes.saturating_mul(1000).checked_div(length)?;
+        let dead_bytes = length.saturating_sub(used_bytes);
+        let frees_enough = used_share <= USED_SHARE_MAX && dead_bytes >= GAIN_BYTES_MIN.unsigned_abs();
+        (frees_enough && !self.state.is_in_snapshot(index)).then_some(Candidate { used_share, index, used_bytes })
     }
 }
 

@@ -1,19 +1,24 @@
-//! Which data the leader should rewrite.
+//! Which data the leader should defragment.
 //!
-//! Each write stays an extent in memory, and its body stays on the disks while one byte of it is used. So a file that is
-//! appended to or overwritten *wears*. Nothing here is replicated: a wrong choice costs work or space, and never data.
+//! Each write stays an extent in memory, and its body stays on the disks while one byte of it is used. So a file that
+//! is appended to or overwritten becomes *fragmented*. For example, a database overwrites all but one page of a body of
+//! 1 MiB. The body still takes 1 MiB on each disk, of which all but 4 KiB is *dead*. A *rewrite* copies the last page
+//! into a new body, so that the old body can be freed.
+//!
+//! Files are examined in *windows* of one mebibyte. Nothing here is replicated: only the leader chooses, and a wrong
+//! choice costs work or space, but never data.
 //!
 //! | file | question |
 //! |---|---|
-//! | `policy` | is this part of a file worth a rewrite? |
-//! | `tracker` | which parts must be with_policy again? |
+//! | `policy` | is this window worth a rewrite? |
+//! | `tracker` | which windows must be examined again? |
 //! | `full_disks` | which bodies free most on disks that are nearly full? |
 
-mod policy;
 mod full_disks;
+mod policy;
 mod tracker;
 
-pub use policy::{RewritePolicy, SpareCapacity, Window, FragmentedWindow};
+pub use policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 pub use tracker::FragmentationTracker;
 
 // Released names.

@@ -1,14 +1,18 @@
-//! Whether the extents in one mebibyte of a file are worth a rewrite.
+//! Whether the extents in one window of a file are worth a rewrite.
 //!
-//! They are grouped by their bodies. The largest groups stay in place, until one of two rules holds for the rest:
+//! Rewriting every window after every small write would copy far more than clients write. So the extents of a window
+//! are grouped by their bodies, and the largest groups stay in place, until one of two rules holds for the other
+//! groups. For example, a window has one body of 900 KiB, and 100 small appends after it. Only the appends are
+//! rewritten.
 //!
-//! | rule | why it writes little |
-//! |---|---|
-//! | it frees as much as it writes, or a third of that if the file is_idle | only writes of clients make bytes dead |
-//! | it joins many extents, and no body has more than two fifths of the bytes | each byte moves into a much larger body |
+//! 1. The rewrite frees as much as it writes, or a third of that if the file is idle. This rule causes little copying,
+//!    because only writes of clients make bytes dead.
+//! 2. The rewrite joins many extents, and no body has more than two fifths of the bytes. This rule causes little
+//!    copying, because each byte moves into a much larger body.
 //!
-//! What a copy or a manual snapshot shares counts against the freed bytes, and no rewrite may have a loss. Scheduled
-//! snapshots go by themselves, so what they share is rewritten while there is [`SpareCapacity`].
+//! A body that a copy of the file or a manual snapshot shares is not freed, so its rewrite stores the bytes once more.
+//! Those bytes count against the freed bytes, and no rewrite may take more space than it frees. Scheduled snapshots are
+//! deleted automatically, so what they share is rewritten while there is [`SpareCapacity`].
 
 use crate::state::State;
 use crate::state::records::Extent;
@@ -20,12 +24,13 @@ use std::collections::BTreeMap;
 const WINDOW_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// So many extents fit into one command, and are applied in some milliseconds.
 const REWRITE_EXTENTS_MAX: usize = 4096;
-/// An extent counts as so many dead bytes, for its memory and the time to read it.
+/// Saving one extent is worth as much as freeing so many bytes, for its memory and the time to read it.
 const EXTENT_BYTES: i64 = 384;
 /// What the log stores beside each body, at least.
 const RECORD_BYTES: i64 = 128;
-/// Less is not worth an entry.
+/// A smaller gain is not worth an entry.
 pub(super) const GAIN_BYTES_MIN: i64 = 16 << 10;
+/// Fewer joined extents are not worth an entry.
 const JOINS_MIN: i64 = 16;
 
 /// The extents that start in one mebibyte of a file.
@@ -35,90 +40,110 @@ pub struct Window {
     start: u64,
 }
 
-/// What a rewrite may take before it frees something.
+/// Whether the cluster can afford rewrites that take memory or disk space before they free any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpareCapacity {
     Plenty,
-    /// Snapshots may take no more memory, so their bodies stay.
+    /// Snapshots may take no more memory, so the bodies that they share are not rewritten.
     NoMemory,
-    /// Only those bodies are rewritten that become dead at once.
+    /// The disks are nearly full, so only those bodies are rewritten that become dead at once.
     NoSpace,
 }
 
+/// Decides what to rewrite in one state.
 pub struct RewritePolicy<'a> {
     pub state: &'a State,
-    /// `None`: the body cannot be read.
+    /// Returns the length of a body, or `None` if the body cannot be read.
     pub body_length: &'a dyn Fn(LogIndex) -> Option<u32>,
     pub room: SpareCapacity,
-    /// A file is_idle if it was not written after this entry.
+    /// A file is idle if it was not written after this entry.
     pub rested: LogIndex,
-    /// For tests: whatever a client has written is fragmented.
+    /// For tests: everything that a client has written counts as fragmented.
     pub is_eager: bool,
 }
 
+/// The rewrites for a window that is worth them.
 pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
     /// The freed bytes for each hundred that are written.
     pub gain_percent: i64,
     /// The file is being written.
     pub is_busy: bool,
-    /// It is worth a rewrite only when the file is_idle.
+    /// The window is worth a rewrite only once the file is idle.
     pub(super) needs_idle_file: bool,
 }
 
-/// Sums over the extents of some bodies.
+/// Sums over a group of extents: those in a window that refer to one body, or to any of several bodies.
 #[derive(Clone, Copy, Default)]
 struct Tally {
+    /// The bytes of the extents, which a rewrite would write.
     bytes: i64,
-    /// The most of them that one body has.
+    /// The most of these bytes that are in a single body.
     largest: i64,
     extents: i64,
-    /// How many extents fewer there would be.
+    /// How many extents fewer there would be after a rewrite.
     joins: i64,
-    /// Their share of the dead bytes of the bodies. Negative: a rewrite would store them once more.
+    /// The extents' share of the dead bytes in their bodies, which a rewrite would free. The value is negative if a
+    /// rewrite would store shared bytes once more.
     dead: i64,
+    /// A snapshot uses one of the bodies.
     is_in_snapshot: bool,
 }
 
+/// Which groups of a window to rewrite.
+struct Choice {
+    /// So many groups at the start of the list stay in place.
+    staying: usize,
+    /// The sum of the other groups.
+    rewritten: Tally,
+}
+
 impl Window {
+    /// The window of an extent that starts at this offset.
     pub(super) fn at(ino: Ino, offset: u64) -> Window {
         Window { ino, start: offset.saturating_sub(offset % WINDOW_BYTES) }
     }
 }
 
 impl RewritePolicy<'_> {
-    /// A restore compares the extents of its hidden copies with those of the live files, so the copies must wait.
-    pub(super) fn is_due(&self, ino: Ino, needs_idle_file: bool) -> bool {
+    /// Whether the file is in the hidden directory of a restore. The restore compares the extents of its copies with
+    /// those of the live files, so the copies must not be rewritten yet.
+    pub(super) fn is_being_restored(&self, ino: Ino) -> bool {
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());
-        let is_hidden = names.any(|(_, name)| name.as_bytes().starts_with(RestoreStep::HIDDEN.as_bytes()));
-        !is_hidden && (!needs_idle_file || self.is_idle(ino))
+        names.any(|(_, name)| name.as_bytes().starts_with(RestoreStep::HIDDEN.as_bytes()))
     }
 
-    fn is_idle(&self, ino: Ino) -> bool {
+    pub(super) fn is_idle(&self, ino: Ino) -> bool {
         self.state.inodes.get(&ino).is_none_or(|inode| inode.version <= self.rested)
     }
 
+    /// The rewrites for a window. `None` if the window is not worth a rewrite, even once its file is idle.
     pub(super) fn examine(&self, Window { ino, start }: Window) -> Option<FragmentedWindow> {
         let within = self.state.extents.range((ino, start)..(ino, start.saturating_add(WINDOW_BYTES)));
-        let mut extents: Vec<CopiedExtent> = within.map(|((_, start), extent)| copied(*start, extent)).collect();
+        let mut extents: Vec<CopiedExtent> = within.map(|((_, offset), extent)| copied(*offset, extent)).collect();
         if self.is_eager && self.room != SpareCapacity::NoSpace {
-            return self.eagerly(ino, extents);
+            return self.examine_eagerly(ino, extents);
         }
+
         let groups = self.groups(&extents);
-        let now = choose(&groups, self.is_idle(ino));
-        let needs_idle_file = now.is_none();
-        let (kept, tally) = now.or_else(|| choose(&groups, true))?;
-        let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(kept).collect();
+        let is_idle = self.is_idle(ino);
+        let choice_now = choose(&groups, is_idle);
+        let needs_idle_file = choice_now.is_none();
+        let once_idle = true;
+        let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, once_idle))?;
+
+        let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(staying).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
-        let gain_percent = tally.gain().saturating_mul(100).checked_div(tally.bytes)?;
-        Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy: !self.is_idle(ino), needs_idle_file })
+        let gain_percent = rewritten.gain().saturating_mul(100).checked_div(rewritten.bytes)?;
+        Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy: !is_idle, needs_idle_file })
     }
 
-    fn eagerly(&self, ino: Ino, mut extents: Vec<CopiedExtent>) -> Option<FragmentedWindow> {
+    /// Rewrite all readable extents, unless all of them come from rewrites since the file's last change.
+    fn examine_eagerly(&self, ino: Ino, mut extents: Vec<CopiedExtent>) -> Option<FragmentedWindow> {
         let version = self.state.inodes.get(&ino)?.version;
         extents.retain(|extent| (self.body_length)(extent.index).is_some());
-        let is_new = extents.iter().any(|extent| extent.index <= version);
-        is_new.then(|| FragmentedWindow {
+        let needs_rewrite = extents.iter().any(|extent| extent.index <= version);
+        needs_rewrite.then(|| FragmentedWindow {
             rewrites: commands(ino, extents),
             gain_percent: i64::MAX,
             is_busy: false,
@@ -126,58 +151,76 @@ impl RewritePolicy<'_> {
         })
     }
 
-    /// The bodies that may be rewritten: first those that would be stored once more, then those with the most bytes.
+    /// Group the extents by their bodies, and leave out the bodies that must stay. The groups that should rather stay
+    /// come first: those that a rewrite would store once more, and then those with the most bytes.
     fn groups(&self, extents: &[CopiedExtent]) -> Vec<(LogIndex, Tally)> {
-        let mut groups = BTreeMap::<LogIndex, Tally>::new();
+        let mut by_body = BTreeMap::<LogIndex, Tally>::new();
         for extent in extents {
-            let group = groups.entry(extent.index).or_default();
+            let group = by_body.entry(extent.index).or_default();
             *group = group.plus(Tally { bytes: extent.length.into(), extents: 1, ..Tally::default() });
         }
-        let mut groups: Vec<_> = groups
+        let mut groups: Vec<_> = by_body
             .into_iter()
             .filter_map(|(index, group)| Some((index, self.with_dead_bytes(index, group)?)))
             .collect();
         groups.sort_by_key(|(_, group)| (group.dead >= 0, Reverse(group.bytes)));
-        // Two neighbours are joined if both are rewritten. So the join counts for the one that is first to stay.
-        let ranks: BTreeMap<LogIndex, usize> = groups.iter().map(|(index, _)| *index).zip(0..).collect();
-        for (left, right) in
-            extents.iter().zip(extents.iter().skip(1)).filter(|(left, right)| left.end() == right.start)
-        {
-            let rank = ranks.get(&left.index).min(ranks.get(&right.index));
-            if let Some((_, group)) = rank.and_then(|rank| groups.get_mut(*rank)) {
-                group.joins = group.joins.saturating_add(1);
-            }
-        }
+        count_joins(&mut groups, extents);
         groups
     }
 
-    /// `None`: the body must stay.
+    /// Complete the tally for the extents of one body. `None` if the body must stay, because it cannot be read, or
+    /// because the spare capacity does not allow its rewrite.
     fn with_dead_bytes(&self, index: LogIndex, group: Tally) -> Option<Tally> {
-        let length = i64::from((self.body_length)(index)?).saturating_add(RECORD_BYTES);
+        let stored = i64::from((self.body_length)(index)?).saturating_add(RECORD_BYTES);
         let used = i64::try_from(*self.state.derived.bodies.get(&index)?).ok()?;
         let is_in_snapshot = self.state.is_in_snapshot(index);
-        let has_room = match self.room {
+        let is_affordable = match self.room {
             SpareCapacity::Plenty => true,
             SpareCapacity::NoMemory => !is_in_snapshot,
             SpareCapacity::NoSpace => !is_in_snapshot && used == group.bytes,
         };
+        if !is_affordable {
+            return None;
+        }
+
+        // Rewriting all extents that use the body would write `used` bytes, and free `freed` bytes. This group gets its
+        // proportional share of the difference.
         let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
-        let freed = if manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index)) { 0 } else { length };
+        let is_in_manual_snapshot = manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index));
+        let freed = if is_in_manual_snapshot { 0 } else { stored };
         let dead = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
-        has_room.then_some(Tally { largest: group.bytes, dead, is_in_snapshot, ..group })
+        Some(Tally { largest: group.bytes, dead, is_in_snapshot, ..group })
     }
 }
 
-/// How many of the groups stay, and the sum of the others.
-fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<(usize, Tally)> {
-    let (mut sum, mut chosen) = (Tally::default(), None);
-    for (kept, (_, group)) in groups.iter().enumerate().rev() {
-        sum = sum.plus(*group);
-        if sum.dead >= 0 && (sum.frees_enough(is_idle, kept == 0) || sum.joins_enough()) {
-            chosen = Some((kept, sum));
+/// Count the joins of the groups. Two adjacent extents are joined if both are rewritten. A rewrite takes groups from
+/// the end of the list, so the join counts for the earlier one of their two groups.
+fn count_joins(groups: &mut [(LogIndex, Tally)], extents: &[CopiedExtent]) {
+    let positions: BTreeMap<LogIndex, usize> = groups.iter().map(|(index, _)| *index).zip(0..).collect();
+    let neighbours = extents.iter().zip(extents.iter().skip(1));
+    for (left, right) in neighbours.filter(|(left, right)| left.end() == right.start) {
+        let (Some(of_left), Some(of_right)) = (positions.get(&left.index), positions.get(&right.index)) else {
+            continue;
+        };
+        if let Some((_, group)) = groups.get_mut(*of_left.min(of_right)) {
+            group.joins = group.joins.saturating_add(1);
         }
     }
-    chosen
+}
+
+/// Choose the longest tail of the list of groups that is worth a rewrite. `None` if no tail is.
+fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<Choice> {
+    let mut rewritten = Tally::default();
+    let mut choice = None;
+    for (staying, (_, group)) in groups.iter().enumerate().rev() {
+        rewritten = rewritten.plus(*group);
+        let is_whole = staying == 0;
+        let is_worthwhile = rewritten.frees_enough(is_idle, is_whole) || rewritten.joins_enough();
+        if rewritten.dead >= 0 && is_worthwhile {
+            choice = Some(Choice { staying, rewritten });
+        }
+    }
+    choice
 }
 
 impl Tally {
@@ -192,34 +235,45 @@ impl Tally {
         }
     }
 
+    /// The bytes that a rewrite frees, plus the worth of the extents that it saves.
     fn gain(&self) -> i64 {
         self.dead.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
     }
 
-    /// A snapshot would keep the old bytes, so rest is no reason to write more. A part of a busy window must free much,
-    /// because it will be written again with the whole.
+    /// The first rule: whether the gain is worth the written bytes. `is_whole` says that all groups of the window are
+    /// rewritten.
     fn frees_enough(&self, is_idle: bool, is_whole: bool) -> bool {
-        let needed = match (is_idle && !self.is_in_snapshot, is_whole) {
-            (true, _) => self.bytes / 3,
-            (false, true) => self.bytes,
-            (false, false) => self.bytes.saturating_mul(4),
+        // An idle file is worth more copying, unless a snapshot would keep the old bytes anyway.
+        let needed = if is_idle && !self.is_in_snapshot {
+            self.bytes / 3
+        } else if is_whole {
+            self.bytes
+        } else {
+            // A part of a busy window must free much, because it will be written again with the whole window.
+            self.bytes.saturating_mul(4)
         };
         self.gain() >= needed.max(GAIN_BYTES_MIN)
     }
 
+    /// The second rule: whether at least three quarters of the extents are joined, and no body has over two fifths of
+    /// the bytes.
     fn joins_enough(&self) -> bool {
-        self.joins >= JOINS_MIN.max(self.extents.saturating_mul(3) / 4)
-            && self.largest <= self.bytes.saturating_mul(2) / 5
+        let joins_many = self.joins >= JOINS_MIN.max(self.extents.saturating_mul(3) / 4);
+        let has_only_small_bodies = self.largest <= self.bytes.saturating_mul(2) / 5;
+        joins_many && has_only_small_bodies
     }
 }
 
+/// An extent that begins at the file offset `start`, in the form in which a rewrite names it.
 pub(super) fn copied(start: u64, &Extent { length, index, offset }: &Extent) -> CopiedExtent {
     CopiedExtent { start, length, index, offset }
 }
 
-/// No extent is cut: the rest of its body would be the next to wear.
+/// Pack extents of one file into as many commands as their number and their bytes need. No extent is cut, because the
+/// rest of its body would be fragmented next.
 pub(super) fn commands(ino: Ino, extents: impl IntoIterator<Item = CopiedExtent>) -> Vec<Rewrite> {
-    let (mut rewrites, mut bytes) = (Vec::<Rewrite>::new(), 0_usize);
+    let mut rewrites = Vec::<Rewrite>::new();
+    let mut bytes = 0_usize;
     for extent in extents {
         bytes = bytes.saturating_add(extent.length as usize);
         match rewrites.last_mut() {

@@ -1,67 +1,87 @@
-//! Finds fragmented windows by comparing the state with the one that it saw last. The work grows with the changes.
+//! Keeps the list of fragmented windows up to date.
 //!
-//! A change can also wear a window elsewhere, which uses the rest of the same body. An index of the users of each body
-//! would take memory on all nodes. Instead all extents are visited again when so many bytes have died in that way that
-//! the visit costs little beside them. They are also visited at the beginning, and when more may be rewritten than
-//! before.
+//! The tracker compares the state with the one that it saw last, and examines only the windows whose extents have
+//! changed. So its work grows with the changes.
+//!
+//! But a change can also fragment a window that has not changed. For example, two files share a body, and one file is
+//! deleted. The bytes of that file are now *stranded*: dead, in a body that the other file keeps. An index of the users
+//! of each body would find the other file, but would take memory on all nodes. Instead, the tracker visits all extents
+//! again when so many bytes are stranded that the visit costs little beside them. It also visits all extents at the
+//! beginning, and when more may be rewritten than before.
 
-use super::policy::{RewritePolicy, SpareCapacity, Window, FragmentedWindow};
+use super::policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 use crate::Ino;
 use crate::state::State;
 use itertools::Itertools;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// All extents are visited after so many stranded bytes for each of them.
+/// All extents are visited when more than so many bytes are stranded for each extent of the tree.
 const STRANDED_BYTES_PER_EXTENT: u64 = 1024;
 
+/// The leader's list of fragmented windows.
 #[derive(Default)]
 pub struct FragmentationTracker {
+    /// The state and the spare capacity at the last update.
     seen: Option<(State, SpareCapacity)>,
-    /// Bytes that have died since the last visit of all extents, in bodies that are still used.
+    /// The bytes that were stranded since the last visit of all extents.
     stranded: u64,
-    /// FragmentedWindow windows with their gains.
+    /// The windows that are worth a rewrite now, each with its [`FragmentedWindow::gain_percent`].
     due: BTreeMap<Window, i64>,
-    /// Windows that are due when their file is_idle.
+    /// The fragmented windows that must wait until their file is idle, and is no part of a running restore.
     waiting: BTreeMap<Ino, BTreeSet<Window>>,
 }
 
 impl FragmentationTracker {
-    /// Returns whether it has visited all extents.
+    /// Bring the list up to date with the state of `policy`. Returns whether all extents were visited.
     pub fn update(&mut self, policy: &RewritePolicy) -> bool {
         let state = policy.state;
-        let seen = self.seen.replace((state.clone(), policy.room));
-        if let Some((old, _)) = &seen {
-            self.stranded = self.stranded.saturating_add(stranded_bytes(old, state));
+        let last_update = self.seen.replace((state.clone(), policy.room));
+        if let Some((old, old_room)) = last_update {
+            self.stranded = self.stranded.saturating_add(stranded_bytes(&old, state));
+            let has_stranded_much = self.stranded > state.extent_count().saturating_mul(STRANDED_BYTES_PER_EXTENT);
+            let needs_full_visit = old_room != policy.room || has_stranded_much || has_lost_snapshots(&old, state);
+            if !needs_full_visit {
+                self.examine_changes(policy, &old);
+                return false;
+            }
         }
-        let has_stranded_much = self.stranded > state.extent_count().saturating_mul(STRANDED_BYTES_PER_EXTENT);
-        match seen {
-            Some((old, room)) if room == policy.room && !has_stranded_much && !has_lost_snapshots(&old, state) => {
-                let changed = old.extents.diff(&state.extents, None).map(|((ino, at), ..)| Window::at(*ino, *at));
-                let rested: Vec<_> = self.waiting.extract_if(.., |ino, _| policy.is_due(*ino, true)).collect();
-                let windows = changed.dedup().chain(rested.into_iter().flat_map(|(_, windows)| windows));
-                windows.for_each(|window| _ = self.examine(policy, window));
-                false
-            }
-            _ => {
-                *self = FragmentationTracker { seen: self.seen.take(), ..FragmentationTracker::default() };
-                let windows = state.extents.iter().map(|((ino, at), _)| Window::at(*ino, *at));
-                windows.dedup().for_each(|window| _ = self.examine(policy, window));
-                true
-            }
+        self.examine_all(policy);
+        true
+    }
+
+    /// Examine the windows that have changed since the state `old`, and those whose wait has ended.
+    fn examine_changes(&mut self, policy: &RewritePolicy, old: &State) {
+        let differences = old.extents.diff(&policy.state.extents, None);
+        let changed = differences.map(|((ino, offset), ..)| Window::at(*ino, *offset)).dedup();
+        let may_begin = |ino: Ino| !policy.is_being_restored(ino) && policy.is_idle(ino);
+        let ready: Vec<_> = self.waiting.extract_if(.., |ino, _| may_begin(*ino)).collect();
+
+        for window in changed.chain(ready.into_iter().flat_map(|(_, windows)| windows)) {
+            self.examine(policy, window);
         }
     }
 
-    /// The fragmented windows with at least this gain, those that free most first.
+    /// Forget all results, and examine every window that has extents.
+    fn examine_all(&mut self, policy: &RewritePolicy) {
+        *self = FragmentationTracker { seen: self.seen.take(), ..FragmentationTracker::default() };
+        let windows = policy.state.extents.iter().map(|((ino, offset), _)| Window::at(*ino, *offset));
+        for window in windows.dedup() {
+            self.examine(policy, window);
+        }
+    }
+
+    /// The fragmented windows with at least this gain, the highest gain first.
     pub fn due(&self, gain_percent: i64) -> Vec<Window> {
         let worth = self.due.iter().filter(|(_, gain)| **gain >= gain_percent);
         worth.sorted_by_key(|(_, gain)| std::cmp::Reverse(**gain)).map(|(window, _)| *window).collect()
     }
 
-    /// RewritePolicy one window again. Returns what to rewrite now.
+    /// Examine one window again, and update the list. Returns what to rewrite there now, if anything.
     pub fn examine(&mut self, policy: &RewritePolicy, window: Window) -> Option<FragmentedWindow> {
         self.due.remove(&window);
         let fragmented = policy.examine(window)?;
-        if !policy.is_due(window.ino, fragmented.needs_idle_file) {
+        let waits_for_idle_file = fragmented.needs_idle_file && !policy.is_idle(window.ino);
+        if waits_for_idle_file || policy.is_being_restored(window.ino) {
             self.waiting.entry(window.ino).or_default().insert(window);
             return None;
         }
@@ -70,12 +90,14 @@ impl FragmentationTracker {
     }
 }
 
+/// The bytes that have died between two states, in the bodies that are still in use.
 fn stranded_bytes(old: &State, new: &State) -> u64 {
     let changed = old.derived.bodies.diff(&new.derived.bodies, None);
     changed.filter_map(|(_, before, after)| before?.checked_sub(*after?)).fold(0, u64::saturating_add)
 }
 
-/// A schedule that only rotates does not count: its new snapshot has all that the live tree has.
+/// Whether snapshots were deleted, so that more data may be rewritten. A schedule that only rotates does not count: its
+/// new snapshot has all that the live tree has.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());

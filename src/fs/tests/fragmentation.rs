@@ -1,7 +1,7 @@
 //! What rewriting gains and costs, and that nothing else notices it.
 
 use super::*;
-use crate::fragmentation::{RewritePolicy, SpareCapacity, FragmentationTracker};
+use crate::fragmentation::{FragmentationTracker, RewritePolicy, SpareCapacity};
 use std::collections::BTreeMap;
 
 const MIB: u64 = 1 << 20;
@@ -24,7 +24,15 @@ impl Leader {
         let mut fs = TestFs::with_newest_format();
         let ino = fs.file("file");
         let (lengths, tracker, rewritten) = Default::default();
-        Leader { fs, ino, lengths, tracker, room: SpareCapacity::Plenty, rewritten, random: fastrand::Rng::with_seed(1) }
+        Leader {
+            fs,
+            ino,
+            lengths,
+            tracker,
+            room: SpareCapacity::Plenty,
+            rewritten,
+            random: fastrand::Rng::with_seed(1),
+        }
     }
 
     fn with_database() -> Leader {
@@ -92,7 +100,10 @@ impl Leader {
 
     fn rewrite_while_idle(&mut self) {
         assert!((0..9).any(|_| !self.round(true)), "rewriting never ends");
-        assert!(!self.with_policy(true, |policy, tracker| tracker.update(policy)), "a visit of all extents without a change");
+        assert!(
+            !self.with_policy(true, |policy, tracker| tracker.update(policy)),
+            "a visit of all extents without a change"
+        );
         self.fs.state.check().unwrap();
     }
 
@@ -102,7 +113,7 @@ impl Leader {
 }
 
 #[test]
-fn a_log_that_never_rests_keeps_few_extents() {
+fn a_log_that_is_never_idle_keeps_few_extents() {
     for lines_per_round in [2, 20, 5000] {
         let mut leader = Leader::new();
         for _ in 0..20_000 / lines_per_round {
@@ -184,7 +195,8 @@ fn what_a_schedule_shares_is_rewritten_if_there_is_room_and_the_tree_counts_as_u
     leader.fs.schedule(2);
     leader.fs.scheduled("worn");
     let spare = leader.fs.state.spare_snapshot_memory();
-    for (room, rewritten) in [(SpareCapacity::NoSpace, 0), (SpareCapacity::NoMemory, 0), (SpareCapacity::Plenty, DATA)] {
+    for (room, rewritten) in [(SpareCapacity::NoSpace, 0), (SpareCapacity::NoMemory, 0), (SpareCapacity::Plenty, DATA)]
+    {
         leader.room = room;
         leader.rewrite_while_idle();
         assert_eq!(leader.rewritten, rewritten, "{room:?}");
