@@ -1,4 +1,8 @@
-//! Checks of the invariants of [`State`]. O(n); used by tests and by `keelfs check`.
+//! Checks of the invariants of [`State`], for tests and for `keelfs check`.
+//!
+//! Commands maintain counts and indexes step by step, so a bug can leave them wrong without any visible failure. These
+//! checks compute them again from the items. For example, the link count of a file must equal the number of its
+//! dentries (I2). The comment of [`State`] lists all invariants by number. The work is O(n).
 
 use super::commands::acl::{Acl, PERMISSIONS};
 use super::commands::xattrs;
@@ -6,7 +10,7 @@ use super::state::State;
 use super::state::delegations::{Delegations, Share};
 use super::state::inode::{Inode, InodeKind};
 use super::state::trees::Snapshot;
-use crate::{AclKind, Broken, Ino, Quota, Sequence, ensure};
+use crate::{AclKind, Broken, Ino, Quota, Sequence, SessionId, ensure};
 use itertools::Itertools;
 use keelfs_base::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,15 +43,20 @@ impl State {
         let are_unique =
             records().map(|record| &record.name).all_unique() && records().map(|record| record.number).all_unique();
         ensure("I22", are_unique, || "two snapshots have the same name or number".into())?;
-        self.with_newer_trees().try_for_each(|(Snapshot { record, tree, .. }, newer)| {
+
+        for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
+            let in_snapshot =
+                |broken: Broken| Broken { what: format!("snapshot {}: {}", record.name, broken.what), ..broken };
+            ensure("I22", tree.tree_hash() == record.hash, || "it has changed".into()).map_err(in_snapshot)?;
+            // Lookups in a snapshot hide the inodes that expire or are ephemeral, but the checks must see all inodes.
             let with_hidden = State { is_snapshot: false, ..State::clone(tree) };
-            ensure("I22", tree.tree_hash() == record.hash, || "it has changed".into())
-                .and_then(|()| with_hidden.check_against(newer))
-                .map_err(|broken| Broken { what: format!("snapshot {}: {}", record.name, broken.what), ..broken })
-        })
+            with_hidden.check_against(newer).map_err(in_snapshot)?;
+        }
+        Ok(())
     }
 
-    /// Check the inodes in which this tree differs from one that is checked. All of them would take 64 times as long.
+    /// Check the tree of a snapshot, but only the inodes in which it differs from the tree `newer`, which is checked
+    /// already. Checking all inodes of up to 64 snapshots would take 64 times as long.
     fn check_against(&self, newer: &State) -> Result<(), Broken> {
         let State { inodes, dentries, extents, xattrs, derived, .. } = self;
         let sums = [
@@ -57,21 +66,30 @@ impl State {
             xattrs.diff_is_complete(&newer.xattrs),
         ];
         ensure("I11", !sums.contains(&false), || "a sum is wrong".into())?;
+
         let mut changed: BTreeSet<Ino> = inodes.diff(&newer.inodes, None).map(|(ino, ..)| *ino).collect();
-        changed.extend(extents.diff(&newer.extents, None).map(|(key, ..)| key.0));
-        changed.extend(xattrs.diff(&newer.xattrs, None).map(|(key, ..)| key.0));
+        changed.extend(extents.diff(&newer.extents, None).map(|((ino, _), ..)| *ino));
+        changed.extend(xattrs.diff(&newer.xattrs, None).map(|((ino, _), ..)| *ino));
         for ((parent, _), old, new) in dentries.diff(&newer.dentries, None) {
-            changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino).chain([*parent]));
+            changed.insert(*parent);
+            changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino));
         }
+
+        let has_all_names = derived.cookies.len() == dentries.len() && derived.links.len() == dentries.len();
         let has_bodies =
             |ino: &Ino| self.extents_of(*ino).all(|(_, extent)| derived.bodies.contains_key(&extent.index));
-        let is_indexed =
-            [derived.cookies.len(), derived.links.len()] == [dentries.len(); 2] && changed.iter().all(has_bodies);
+        let is_indexed = has_all_names && changed.iter().all(has_bodies);
         ensure("I10", is_indexed, || "the derived indexes do not match the data".into())?;
-        changed.into_iter().try_for_each(|ino| self.check_alone(ino))
+
+        for ino in changed {
+            self.check_changed_inode(ino)?;
+        }
+        Ok(())
     }
 
-    fn check_alone(&self, ino: Ino) -> Result<(), Broken> {
+    /// Check one inode of a snapshot, without a visit of the whole tree. If the inode is absent, nothing may refer to
+    /// it.
+    fn check_changed_inode(&self, ino: Ino) -> Result<(), Broken> {
         let Some(inode) = self.inodes.get(&ino) else {
             let items = [
                 self.links_of(ino).count(),
@@ -83,6 +101,7 @@ impl State {
         };
         let entries = self.entries_of(ino).filter(|(_, dentry)| dentry.cookie < inode.cookie_next()).count() as u64;
         ensure("I5", entries == inode.entries(), || format!("inode {} has {entries} valid entries", ino.0))?;
+        // The walk is bounded, because a broken tree may have a cycle.
         let top = self.derived.upwards(ino).take(self.inodes.len()).last();
         ensure("I3", !inode.is_linked() || top == Some(Ino::ROOT), || {
             format!("inode {} is not below the root", ino.0)
@@ -100,12 +119,17 @@ impl State {
 
     fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
-        let count = |id| shares.iter().filter(|((_, of), _)| of == id).count();
-        let is_alone = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
-        let holds = queues.iter().all(|(id, queue)| self.sessions.contains(id) && queue.numbers.end <= self.next_ino)
-            && active.iter().all(|(id, delegation)| queues.contains(id) && count(id) == delegation.shares as usize)
-            && shares.iter().all(|((ino, id), share)| active.contains(id) && is_alone(*ino, *id, *share));
-        ensure("I21", holds, || "the delegations do not match their sessions and inodes".into())
+        let share_count = |id: &SessionId| shares.iter().filter(|((_, holder), _)| holder == id).count();
+        let is_only_holder = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
+
+        let queues_fit =
+            queues.iter().all(|(id, queue)| self.sessions.contains(id) && queue.numbers.end <= self.next_ino);
+        let delegations_fit =
+            active.iter().all(|(id, delegation)| queues.contains(id) && share_count(id) == delegation.shares as usize);
+        let shares_fit =
+            shares.iter().all(|((ino, id), share)| active.contains(id) && is_only_holder(*ino, *id, *share));
+        let all_fit = queues_fit && delegations_fit && shares_fit;
+        ensure("I21", all_fit, || "the delegations do not match their sessions and inodes".into())
     }
 
     fn check_sums(&self) -> Result<(), Broken> {
@@ -132,7 +156,10 @@ impl State {
             ("ended sessions", self.outages.ended.sum_is_correct()),
             ("incidents", self.outages.incidents.sum_is_correct()),
         ];
-        sums.iter().try_for_each(|(map, valid)| ensure("I11", *valid, || format!("wrong sum of {map}")))
+        for (map, is_correct) in sums {
+            ensure("I11", is_correct, || format!("wrong sum of {map}"))?;
+        }
+        Ok(())
     }
 
     fn check_derived(&self) -> Result<(), Broken> {
@@ -141,26 +168,22 @@ impl State {
     }
 
     fn check_dentries(&self) -> Result<(), Broken> {
-        let mut entries: BTreeMap<Ino, BTreeSet<u64>> = BTreeMap::new();
+        let mut cookies_by_directory: BTreeMap<Ino, BTreeSet<u64>> = BTreeMap::new();
         for ((parent, name), dentry) in self.dentries.iter() {
-            let directory = self.inodes.get(parent).filter(|inode| inode.is_directory());
-            let cookie_next = match directory.map(|directory| &directory.kind) {
-                Some(InodeKind::Directory { cookie_next, .. }) => *cookie_next,
-                _ => {
-                    return Err(Broken {
-                        number: "I1",
-                        what: format!("{name:?} is in inode {}, which is not a directory", parent.0),
-                    });
-                }
+            let Some(directory) = self.inodes.get(parent).filter(|inode| inode.is_directory()) else {
+                let what = format!("{name:?} is in inode {}, which is not a directory", parent.0);
+                return Err(Broken { number: "I1", what });
             };
             ensure("I1", self.inodes.contains(&dentry.ino), || {
                 format!("{name:?} in inode {} refers to no inode", parent.0)
             })?;
-            let valid = entries.entry(*parent).or_default().insert(dentry.cookie) && dentry.cookie < cookie_next;
+            let is_unique = cookies_by_directory.entry(*parent).or_default().insert(dentry.cookie);
+            let valid = is_unique && dentry.cookie < directory.cookie_next();
             ensure("I5", valid, || format!("invalid cookie {} of {name:?} in inode {}", dentry.cookie, parent.0))?;
         }
+
         for (ino, inode) in self.inodes.iter() {
-            let found = entries.get(ino).map_or(0, |cookies| cookies.len() as u64);
+            let found = cookies_by_directory.get(ino).map_or(0, |cookies| cookies.len() as u64);
             ensure("I5", found == inode.entries(), || {
                 format!("inode {} counts {} entries but has {found}", ino.0, inode.entries())
             })?;
@@ -170,21 +193,26 @@ impl State {
 
     fn check_links(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let names = self.links_of(ino).count() as u64;
-        let valid = match inode.is_directory() {
-            false => u64::from(inode.nlink) == names,
-            true if !inode.is_linked() => names == 0 && ino != Ino::ROOT,
-            true => names == u64::from(ino != Ino::ROOT) && inode.nlink == self.directory_links(ino),
+        let valid = if !inode.is_directory() {
+            u64::from(inode.nlink) == names
+        } else if inode.is_linked() {
+            let expected_names = if ino == Ino::ROOT { 0 } else { 1 };
+            names == expected_names && inode.nlink == self.directory_links(ino)
+        } else {
+            names == 0 && ino != Ino::ROOT
         };
         ensure("I2", valid, || format!("inode {} has {names} names and nlink {}", ino.0, inode.nlink))
     }
 
+    /// The link count that a directory must have: two, and one for each subdirectory.
     fn directory_links(&self, ino: Ino) -> u32 {
-        let children = self.derived.cookies.range((ino, 0)..=(ino, u64::MAX));
-        let children = children.filter_map(|(_, name)| self.dentry(ino, name));
+        let listed = self.derived.cookies.range((ino, 0)..=(ino, u64::MAX));
+        let children = listed.filter_map(|(_, name)| self.dentry(ino, name));
         let subdirectories = children.filter(|dentry| self.inode(dentry.ino).is_ok_and(|inode| inode.is_directory()));
         u32::try_from(subdirectories.count()).unwrap_or(u32::MAX).saturating_add(2)
     }
 
+    /// Check that the parents of each directory lead to the root, without a cycle.
     fn check_tree(&self) -> Result<(), Broken> {
         let mut reachable = BTreeSet::from([Ino::ROOT]);
         let directories = self.inodes.iter().filter(|(_, inode)| inode.is_directory() && inode.is_linked());
@@ -192,10 +220,10 @@ impl State {
             let mut path = BTreeSet::new();
             let mut at = *ino;
             while !reachable.contains(&at) {
-                let next = self.parent_of(at).filter(|_| path.insert(at));
-                at = match next {
-                    Some(parent) => parent,
-                    None => {
+                let is_cycle = !path.insert(at);
+                at = match self.parent_of(at) {
+                    Some(parent) if !is_cycle => parent,
+                    _ => {
                         return Err(Broken {
                             number: "I3",
                             what: format!("directory {} is not below the root", ino.0),
@@ -230,7 +258,8 @@ impl State {
     }
 
     fn check_content(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
-        let (mut end, mut covered) = (0, 0_u64);
+        let mut end = 0;
+        let mut covered = 0_u64;
         for (start, extent) in self.extents_of(ino) {
             let valid = start >= end && extent.length > 0 && extent.offset.checked_add(extent.length).is_some();
             ensure("I6", valid, || format!("invalid extent at {start} of inode {}", ino.0))?;
@@ -280,16 +309,18 @@ impl State {
 
     fn check_folder_deadlines(&self) -> Result<(), Broken> {
         for (ino, _) in self.inodes.iter().filter(|(_, inode)| inode.expires_inside()) {
-            let is_inside = self.derived.parents_from(*ino, Ino(0)).all(|parent| self.folder_of(parent).is_some());
+            let is_inside = self.derived.parents(*ino).all(|parent| self.folder_of(parent).is_some());
             ensure("I23", is_inside, || format!("inode {} has left its folder, and still expires", ino.0))?;
         }
         Ok(())
     }
 
-    /// Extents, attributes and orphans belong to existing inodes, holds to existing sessions.
+    /// Check that extents, corrections, attributes and orphans belong to existing inodes, and holds to existing
+    /// sessions.
     fn check_owners(&self) -> Result<(), Broken> {
         let root = self.inodes.get(&Ino::ROOT).is_some_and(|inode| inode.is_directory());
         ensure("I4", root, || "the root is missing".into())?;
+
         let exists = |ino: &Ino| self.inodes.contains(ino);
         let extent = self.extents.iter().find(|((ino, _), _)| !exists(ino));
         ensure("I6", extent.is_none(), || format!("extent of a missing file: {extent:?}"))?;
@@ -299,6 +330,7 @@ impl State {
         ensure("I12", xattr.is_none(), || format!("attribute of a missing inode: {xattr:?}"))?;
         let orphan = self.orphans.iter().find(|(ino, _)| !exists(ino));
         ensure("I7", orphan.is_none(), || format!("orphan without an inode: {orphan:?}"))?;
+
         let mut holders: BTreeMap<Ino, u32> = BTreeMap::new();
         for ((session, ino), ()) in self.holds.iter() {
             ensure("I7", self.session_exists(*session), || format!("{ino:?} is held by {session:?}, which has ended"))?;
@@ -311,14 +343,16 @@ impl State {
     fn check_sessions(&self) -> Result<(), Broken> {
         for (id, session) in self.sessions.iter().chain(self.outages.ended.iter()) {
             let kept = self.replies.range((*id, Sequence(0))..=(*id, Sequence(u64::MAX)));
-            let (mut count, mut valid) = (0_u64, true);
+            let mut count = 0_u64;
+            let mut has_old_reply = false;
             for ((_, sequence), _) in kept {
                 count = count.saturating_add(1);
-                valid &= *sequence >= session.first_outstanding;
+                has_old_reply |= *sequence < session.first_outstanding;
             }
-            valid &= count == u64::from(session.kept) && count <= SESSION_OUTSTANDING_MAX as u64;
+            let valid = !has_old_reply && count == u64::from(session.kept) && count <= SESSION_OUTSTANDING_MAX as u64;
             ensure("I8", valid, || format!("{id:?} counts {} replies but has {count}, or an old one", session.kept))?;
         }
+
         let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));
@@ -339,8 +373,8 @@ impl State {
     }
 
     fn check_quota_owners(&self) -> Result<(), Broken> {
-        let valid = |(ino, quota): &(&Ino, &Quota)| self.directory(**ino).is_ok() && quota.is_limited();
-        let stray = self.quotas.iter().find(|item| !valid(item));
+        let is_valid = |ino: Ino, quota: &Quota| self.directory(ino).is_ok() && quota.is_limited();
+        let stray = self.quotas.iter().find(|(ino, quota)| !is_valid(**ino, quota));
         ensure("I19", stray.is_none(), || format!("quota without a limit or a directory: {stray:?}"))
     }
 

@@ -1,5 +1,10 @@
 //! The file system as a pure, deterministic state machine.
 //!
+//! A [`State`] is all metadata of the tree at one log index: names, inodes, extents, sessions and locks. The data of
+//! files is not part of it, but stays in the log. For example, `mkdir /a` becomes a [`Command::Make`]. Raft commits the
+//! command as entry 42, and each node calls [`State::apply`], which adds an inode and a name. A later `stat /a` becomes
+//! a [`Query`], which one node answers with [`State::answer`].
+//!
 //! [`State::apply`] is the only way to change a [`State`] (with [`State::set_members`] and [`State::skip`] for entries
 //! without a command). Its result depends only on the state, the stamp and the request, so replicas that apply the same
 //! log stay equal.
@@ -8,11 +13,11 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `interface` | plain data: basic types, commands, replies, queries, events, and the syntax of virtual attributes |
+//! | 1 | `interface` | plain data: basic types, commands, replies, queries, events, syntax of virtual attributes |
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
-//! | 4 | `queries` | reads, and a directory as the whole tree for scoped certificates |
-//! | 5 | `check` `shadow` `fragmentation` | checks of the invariants; the part of the state that a client has borrowed; what to rewrite |
+//! | 4 | `queries` | reads, and the restriction of scoped certificates to one directory |
+//! | 5 | `check` `shadow` `fragmentation` | invariant checks; the inodes that a client has borrowed; what to rewrite |
 //!
 //! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An
 //! entry that caused a panic would stop all replicas, and again after each restart; hence the lints below.
@@ -30,13 +35,13 @@
 
 mod check;
 mod commands;
+pub mod fragmentation;
 mod interface;
 mod queries;
 mod shadow;
 mod state;
 #[cfg(test)]
 mod tests;
-pub mod fragmentation;
 
 pub use commands::members::RejectionReason;
 pub use commands::xattrs::CAPABILITIES;
@@ -59,7 +64,7 @@ pub use interface::transaction::*;
 pub use interface::types::*;
 pub use keelfs_base::timing::{CLOCK_AHEAD_NS_MAX, CLOCK_SKEW_NS_MAX, COURTESY_NS, DELEGATION_LIFETIME_NS};
 pub use queries::subtree::*;
-pub use shadow::{Image, Plan, DelegationStatus, Shadow};
+pub use shadow::{DelegationStatus, Image, Plan, Shadow};
 pub use state::State;
 pub use state::export::{Importer, Item};
 pub use state::locks::Locks;
@@ -67,8 +72,8 @@ pub use state::touched::Object;
 
 // Released names.
 #[doc(hidden)]
-pub use {Allowance as Room, Location as Place, LockStatus as LockStanding, RejectionReason as Unfit, syntax as words};
-#[doc(hidden)]
 pub use fragmentation as wear;
+#[doc(hidden)]
+pub use {Allowance as Room, Location as Place, LockStatus as LockStanding, RejectionReason as Unfit, syntax as words};
 #[doc(hidden)]
 pub use {DelegationStatus as Receipt, DeletedFilesFilter as FormerPlace, HasUsed as Orphans};

@@ -1,8 +1,16 @@
-//! The part of the state that a client has borrowed.
+//! The shadow: the part of the state that a client has borrowed for write-behind.
 //!
-//! It is a [`State`] with only those inodes, so the rules of the file system exist once. It has all names of its
-//! inodes, but not all entries of its directories. Its results are those that the cluster will have, except for
-//! versions, change indexes and fencing tokens, which are lower.
+//! A mount with write-behind must return the result of a change before the cluster has executed it. So the mount
+//! executes the change on a [`State`] with only the borrowed inodes, and the rules of the file system exist only once.
+//! For example:
+//!
+//! 1. A program creates `/a/f`. [`Shadow::plan`] says that the shadow lacks `/a`, so the mount asks for a grant.
+//! 2. The node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`. [`Shadow::take`] adds the image.
+//! 3. Once the shadow knows that the name is free, [`Shadow::execute`] creates the file, and returns the [`Change`] to
+//!    queue.
+//!
+//! The shadow has all names of its inodes, but not all entries of its directories. Its results are those that the
+//! cluster will have, except for versions, change indexes and fencing tokens, which are lower.
 
 use crate::interface::description::Operand;
 use crate::interface::queueing::Exception;
@@ -23,33 +31,42 @@ use std::ops::Range;
 
 /// The most memory for the extents, free names and extended attributes of a shadow.
 const BYTES_MAX: usize = 16 << 20;
+/// What one of these items counts towards [`BYTES_MAX`], without the value of an attribute.
 const ITEM_BYTES: usize = 128;
 
-/// A delegation after its latest entry.
+/// The status of a session's delegation after its latest entry. A node sends it in response to queued entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationStatus {
-    /// `None`: the session has none.
+    /// The id of the delegation. `None` if the session has no delegation.
     pub delegation: Option<LogIndex>,
+    /// Why the holder must return the delegation. Without a delegation, this is `View` while a waiting view prevents
+    /// one.
     pub recalled: Option<Cause>,
-    /// The leader's clock at that entry.
+    /// The leader's clock at the latest entry.
     pub clock: Timestamp,
-    /// The leader's clock at its response. Earlier releases lack it, so it is sent beside the status.
+    /// The leader's clock at its response. Earlier releases lack this field, so it is sent beside the encoded status.
     #[serde(skip)]
     pub answered: Option<Timestamp>,
+    /// The inodes of the latest grant that the session holds.
     pub images: Vec<Image>,
+    /// The format, the applied index and the wall time of the node's state.
     format: u32,
     applied: LogIndex,
     wall: Timestamp,
+    /// The unused numbers for the inodes that the session creates.
     numbers: Range<u64>,
+    /// A borrowed inode has a quota, or is below one.
     has_quotas: bool,
+    /// The holder has a scoped certificate.
     is_scoped: bool,
 }
 
-/// A granted inode.
+/// A granted inode, with everything about it that a shadow needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     pub ino: Ino,
     inode: Inode,
+    /// The directory, the name and the dentry of each name of the inode.
     names: Vec<(Ino, Name, Dentry)>,
     xattrs: Vec<(Bytes, Bytes)>,
     /// The offset and the length of each range that is no hole.
@@ -57,43 +74,46 @@ pub struct Image {
     locks: Option<InodeLocks>,
 }
 
+/// A client's copy of its borrowed inodes, including the changes that the client has queued.
 pub struct Shadow {
     state: State,
     session: SessionId,
-    /// The inodes of which it has all entries.
+    /// The inodes of which the shadow has all entries: those that were empty when they were granted, or were created
+    /// since.
     complete: BTreeSet<Ino>,
-    /// Names in the other directories that are free, unless the state has them.
+    /// Names in the other directories that are known to be free, unless `state` has a dentry for them.
     free: BTreeSet<(Ino, Name)>,
+    /// `numbers`, `has_quotas` and `is_scoped` are as in [`DelegationStatus`].
     numbers: Range<u64>,
     has_quotas: bool,
     is_scoped: bool,
+    /// About how much memory the extended attributes take.
     xattr_bytes: usize,
 }
 
 /// Whether a shadow can execute a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// `file` may get a new version.
-    Ready {
-        file: Option<Ino>,
-    },
-    /// It needs these inodes, and those at these names. If both are empty, it needs numbers for new inodes.
-    Lacks {
-        inodes: Vec<Ino>,
-        names: Vec<Location>,
-    },
+    /// The shadow can execute the command. `file` is the file that may get a new version.
+    Ready { file: Option<Ino> },
+    /// The shadow first needs these inodes, and must learn what is at these names. If both lists are empty, it needs
+    /// numbers for new inodes.
+    Lacks { inodes: Vec<Ino>, names: Vec<Location> },
+    /// The command cannot be queued, and must go to the cluster.
     Never,
 }
 
 impl State {
-    /// `asked`: the inodes of the session's latest grant.
+    /// The status of a session's delegation. `asked` are the inodes of the session's latest grant.
     pub fn delegation_status(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
-        let all = &self.delegations;
-        let (Some(delegation), Some(queue)) = (all.active.get(&session), all.queues.get(&session)) else {
-            return DelegationStatus { recalled: all.is_view_waiting().then_some(Cause::View), ..DelegationStatus::default() };
+        let delegations = &self.delegations;
+        let (Some(delegation), Some(queue)) = (delegations.active.get(&session), delegations.queues.get(&session))
+        else {
+            let recalled = delegations.is_view_waiting().then_some(Cause::View);
+            return DelegationStatus { recalled, ..DelegationStatus::default() };
         };
         let granted: BTreeSet<Ino> =
-            asked.iter().copied().take(QUEUED_ITEMS_MAX).filter(|ino| all.holds(session, *ino)).collect();
+            asked.iter().copied().take(QUEUED_ITEMS_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
         DelegationStatus {
             delegation: Some(delegation.id),
             recalled: delegation.recalled,
@@ -109,9 +129,11 @@ impl State {
         }
     }
 
+    /// The image of an inode. `root` is the directory of a scoped certificate, which the client knows as [`Ino::ROOT`].
     fn image(&self, ino: Ino, root: Option<Ino>) -> Option<Image> {
         let inode = self.inodes.get(&ino)?.clone();
         let data = if inode.allocated() == inode.size() {
+            // A file without holes may have very many extents, so it is described by as few ranges as possible.
             let length = |at| u32::try_from(inode.size().saturating_sub(at)).unwrap_or(u32::MAX);
             (0..inode.size()).step_by(u32::MAX as usize).map(|at| (at, length(at))).collect()
         } else {
@@ -119,7 +141,8 @@ impl State {
         };
         let names = self.links_of(ino).filter_map(|(parent, name)| {
             let dentry = self.dentry(parent, &name)?;
-            Some((if Some(parent) == root { Ino::ROOT } else { parent }, name, dentry))
+            let shown_parent = if Some(parent) == root { Ino::ROOT } else { parent };
+            Some((shown_parent, name, dentry))
         });
         let xattrs = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone())).collect();
         Some(Image { ino, inode, names: names.collect(), xattrs, data, locks: self.locks.get(ino).cloned() })
@@ -129,15 +152,24 @@ impl State {
 impl Shadow {
     pub fn new(session: SessionId) -> Shadow {
         let mut state = State { format: FORMAT, ..State::without_root() };
-        // It holds the orphans.
+        // The state needs a session as the holder of orphans. Otherwise it would delete a file with its last name.
         state.put_session(
             session,
             Session { label: "".into(), last_seen: ClusterTime(0), first_outstanding: Sequence(0), kept: 0 },
         );
-        let (complete, free) = Default::default();
-        Shadow { state, session, complete, free, numbers: 0..0, has_quotas: false, is_scoped: false, xattr_bytes: 0 }
+        Shadow {
+            state,
+            session,
+            complete: BTreeSet::new(),
+            free: BTreeSet::new(),
+            numbers: 0..0,
+            has_quotas: false,
+            is_scoped: false,
+            xattr_bytes: 0,
+        }
     }
 
+    /// Take over a status that the node has sent, with the inodes that were granted.
     pub fn take(&mut self, status: DelegationStatus) {
         self.state.format = status.format;
         self.state.applied = status.applied;
@@ -147,9 +179,12 @@ impl Shadow {
         if status.numbers.end > self.numbers.end {
             self.numbers = status.numbers;
         }
-        status.images.into_iter().for_each(|image| self.add(image));
+        for image in status.images {
+            self.add(image);
+        }
     }
 
+    /// Add a granted inode. An inode that the shadow has already stays as it is, because it may have queued changes.
     fn add(&mut self, Image { ino, inode, names, xattrs, data, locks }: Image) {
         if self.holds(ino) {
             return;
@@ -183,6 +218,7 @@ impl Shadow {
         self.state.inodes.contains(&ino)
     }
 
+    /// The number of inodes in the shadow.
     pub fn inodes(&self) -> usize {
         self.state.inodes.len()
     }
@@ -191,15 +227,18 @@ impl Shadow {
         self.state.inodes.iter().map(|(ino, _)| *ino).collect()
     }
 
+    /// Whether a number for a new inode is left.
     pub fn has_numbers(&self) -> bool {
         !self.numbers.is_empty()
     }
 
-    /// Whether it should be returned for its size. A quarter of a delegation is left for directories above.
+    /// Whether the delegation has grown so large that it should be returned.
     pub fn is_full(&self) -> bool {
+        // A quarter of a delegation's limit is left for the directories above the borrowed inodes.
+        let has_many_inodes = self.inodes() > DELEGATED_INODES_MAX / 4 * 3;
         let items = self.state.extents.len().saturating_add(self.free.len());
-        self.inodes() > DELEGATED_INODES_MAX / 4 * 3
-            || items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes) > BYTES_MAX
+        let bytes = items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes);
+        has_many_inodes || bytes > BYTES_MAX
     }
 
     /// The inodes that a command reads or changes, as far as the shadow knows its names.
@@ -212,37 +251,43 @@ impl Shadow {
         self.state.uses(command).into_iter().any(|ino| self.holds(ino))
     }
 
-    /// This name was free at some time after its directory was granted.
+    /// Record that this name was free at some time after its directory was granted. No other client can have
+    /// created the name since then.
     pub fn note_free(&mut self, parent: Ino, name: &Name) {
         if !self.complete.contains(&parent) {
             self.free.insert((parent, name.clone()));
         }
     }
 
+    /// Whether the shadow knows what is at this name: which inode, or that the name is free.
     fn knows(&self, parent: Ino, name: &Name) -> bool {
         self.complete.contains(&parent)
             || self.state.dentry(parent, name).is_some()
             || self.free.contains(&(parent, name.clone()))
     }
 
+    /// Whether the shadow can execute a command, or what it needs first.
     pub fn plan(&self, command: &Command) -> Plan {
         let Some(queueing) = command.queueing() else { return Plan::Never };
-        let is_hidden = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
+        let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
         let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
-        if is_hidden || may_exceed_quota || !self.state.may_be_queued(command) {
+        if node_must_see_it || may_exceed_quota || !self.state.may_be_queued(command) {
             return Plan::Never;
         }
+
         let inodes: Vec<Ino> = self.state.uses(command).into_iter().filter(|ino| !self.holds(*ino)).collect();
         let unknown = names_in(command).filter(|(parent, name)| !self.knows(*parent, name));
         let names: Vec<_> = unknown.map(|(parent, name)| Location { parent, name: name.clone() }).collect();
-        if inodes.is_empty() && names.is_empty() && (self.has_numbers() || !command.creates()) {
+        let lacks_number = !self.has_numbers() && command.creates();
+        if inodes.is_empty() && names.is_empty() && !lacks_number {
             Plan::Ready { file: self.state.versioned(command, Some(Ino(self.numbers.start))) }
         } else {
             Plan::Lacks { inodes, names }
         }
     }
 
-    /// Execute a command that is [`Plan::Ready`], at this time or later. Returns also what the cluster must get.
+    /// Execute a command that is [`Plan::Ready`], with the wall time `time` or a later one. Returns the reply, and the
+    /// change that the cluster must get.
     pub fn execute(
         &mut self,
         credentials: Credentials,
@@ -255,6 +300,7 @@ impl Shadow {
         while used.iter().any(|ino| self.state.inodes.get(ino).is_some_and(|inode| inode.ctime == time)) {
             time = time.after(1);
         }
+
         let made = command.creates().then_some(Ino(self.numbers.start));
         let entry = Entry {
             index: self.state.applied,
@@ -267,11 +313,15 @@ impl Shadow {
             body_offset: 0,
             made,
         };
+        // Nobody watches a shadow. Marking its events as incomplete saves the search for their paths.
         self.state.events = Events::default();
         self.state.events.is_incomplete = true;
         let reply = self.state.execute(&entry, command)?;
+
         self.state.wall = time;
-        names_in(command).for_each(|(parent, name)| self.note_free(parent, name));
+        for (parent, name) in names_in(command) {
+            self.note_free(parent, name);
+        }
         if let Some(ino) = made {
             self.numbers.next();
             self.complete.insert(ino);
@@ -282,7 +332,7 @@ impl Shadow {
         Ok((reply, Change { credentials, time, made, command: command.clone() }))
     }
 
-    /// `None`: only the cluster knows.
+    /// Answer a query from the shadow. `None` if only the cluster knows the answer.
     pub fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
         match query {
             Query::Lookup { parent, name } => match self.state.dentry(*parent, name) {
@@ -290,7 +340,7 @@ impl Shadow {
                 None => self.knows(*parent, name).then(|| self.state.answer(query)),
             },
             Query::ReadDirectory { ino, .. } => self.complete.contains(ino).then(|| self.state.answer(query)),
-            // This fails unless both directories are held.
+            // The shadow finds the parent only if it has both directories. Otherwise the cluster answers.
             Query::Parent { .. } => self.state.answer(query).ok().map(Ok),
             Query::Xattr { name, .. } if syntax::virtual_name(name).is_some() => None,
             Query::Attributes { ino }
@@ -322,6 +372,7 @@ impl Shadow {
     }
 }
 
+/// The names that a command changes, each with its directory.
 fn names_in(command: &Command) -> impl Iterator<Item = (Ino, &Name)> {
     command.describe().operands.into_iter().filter_map(|operand| match operand {
         Operand::Name(parent, name) => Some((parent, name)),

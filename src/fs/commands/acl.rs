@@ -21,12 +21,15 @@ use bytes::Bytes;
 use keelfs_base::limits::ACL_BYTES_MAX;
 
 const VERSION: u32 = 2;
+
+// The tags of entries.
 const OWNER: u16 = 1;
 const USER: u16 = 2;
 const GROUP: u16 = 4;
 const NAMED_GROUP: u16 = 8;
 const MASK: u16 = 16;
 const OTHERS: u16 = 32;
+
 const NO_ID: u32 = u32::MAX;
 const HEADER_BYTES: usize = 4;
 const ENTRY_BYTES: usize = 8;
@@ -36,7 +39,7 @@ pub(crate) const PERMISSIONS: u32 = 0o777;
 /// Permission bits of one of these classes.
 const CLASS: u16 = 0o7;
 
-/// A valid list.
+/// A valid list. Each `u16` is the permission bits of one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Acl {
     owner: u16,
@@ -70,9 +73,10 @@ impl Acl {
         if bytes.len() > ACL_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);
         }
-        AclEntries::of(bytes).and_then(AclEntries::list).ok_or(Refusal::Invalid)
+        AclParser::new(bytes).and_then(AclParser::list).ok_or(Refusal::Invalid)
     }
 
+    /// The list in the format of Linux.
     pub(crate) fn bytes(&self) -> Bytes {
         let mut bytes = VERSION.to_le_bytes().to_vec();
         let mut put = |tag: u16, permissions: u16, id: u32| {
@@ -81,10 +85,16 @@ impl Acl {
             bytes.extend(id.to_le_bytes());
         };
         put(OWNER, self.owner, NO_ID);
-        self.users.iter().for_each(|user| put(USER, user.permissions, user.id));
+        for user in &self.users {
+            put(USER, user.permissions, user.id);
+        }
         put(GROUP, self.group, NO_ID);
-        self.groups.iter().for_each(|group| put(NAMED_GROUP, group.permissions, group.id));
-        self.mask.iter().for_each(|mask| put(MASK, *mask, NO_ID));
+        for group in &self.groups {
+            put(NAMED_GROUP, group.permissions, group.id);
+        }
+        if let Some(mask) = self.mask {
+            put(MASK, mask, NO_ID);
+        }
         put(OTHERS, self.others, NO_ID);
         bytes.into()
     }
@@ -118,33 +128,47 @@ impl Attributes {
     /// acl(5).
     pub fn grants(&self, list: Option<&[u8]>, uid: u32, is_in_group: impl Fn(u32) -> bool, wanted: u32) -> bool {
         let has = |bits: u32| bits & wanted == wanted;
-        let (owner, group_class, others) = (has(self.mode >> 6), has(self.mode >> 3), has(self.mode));
         if uid == self.uid {
-            return owner;
+            return has(self.mode >> 6);
         }
+        // With a list, the group bits of the mode are the mask.
+        let group_bits_allow = has(self.mode >> 3);
+        let others_allow = has(self.mode);
+
         // Linux ignores a list whose mask is empty.
-        let Some(acl) = list.filter(|_| self.mode & 0o070 != 0).and_then(|list| Acl::parse(list).ok()) else {
-            return if is_in_group(self.gid) { group_class } else { others };
+        let has_group_bits = self.mode & 0o070 != 0;
+        let Some(acl) = list.filter(|_| has_group_bits).and_then(|list| Acl::parse(list).ok()) else {
+            return if is_in_group(self.gid) { group_bits_allow } else { others_allow };
         };
         if let Some(user) = acl.users.iter().find(|user| user.id == uid) {
-            return group_class && has(user.permissions.into());
+            return group_bits_allow && has(user.permissions.into());
         }
+
+        // One of the user's groups must grant all wanted bits. Only a user in none of the groups counts among the
+        // others.
         let groups = [Named { id: self.gid, permissions: acl.group }].into_iter().chain(acl.groups);
-        let matching = groups.filter(|group| is_in_group(group.id)).map(|group| has(group.permissions.into())).max();
-        matching.map_or(others, |is_granted| group_class && is_granted)
+        let grants = groups.filter(|group| is_in_group(group.id)).map(|group| has(group.permissions.into()));
+        match grants.reduce(|one, other| one || other) {
+            Some(any_grants) => group_bits_allow && any_grants,
+            None => others_allow,
+        }
     }
 }
 
-/// Parser: the entries that remain to be read.
-struct AclEntries<'a>(&'a [u8]);
+/// Reads the entries of an encoded list, in order.
+struct AclParser<'a> {
+    unread: &'a [u8],
+}
 
-impl<'a> AclEntries<'a> {
-    fn of(bytes: &'a [u8]) -> Option<AclEntries<'a>> {
+impl<'a> AclParser<'a> {
+    /// `None` if the version is wrong, or the last entry is incomplete.
+    fn new(bytes: &'a [u8]) -> Option<AclParser<'a>> {
         let (version, entries) = bytes.split_first_chunk::<HEADER_BYTES>()?;
         let complete = entries.len().checked_rem(ENTRY_BYTES) == Some(0);
-        (complete && u32::from_le_bytes(*version) == VERSION).then_some(AclEntries(entries))
+        (complete && u32::from_le_bytes(*version) == VERSION).then_some(AclParser { unread: entries })
     }
 
+    /// Read all entries. `None` if they are no valid list.
     fn list(mut self) -> Option<Acl> {
         let owner = self.take(OWNER)?.permissions;
         let users = self.take_named(USER)?;
@@ -153,16 +177,17 @@ impl<'a> AclEntries<'a> {
         let mask = self.take(MASK).map(|entry| entry.permissions);
         let others = self.take(OTHERS)?.permissions;
         let acl = Acl { owner, users, group, groups, mask, others };
+
         let has_mask_if_needed = acl.mask.is_some() || (acl.users.is_empty() && acl.groups.is_empty());
-        let all = [acl.owner, acl.group, acl.mask.unwrap_or(0), acl.others];
+        let unnamed = [acl.owner, acl.group, acl.mask.unwrap_or(0), acl.others];
         let named = acl.users.iter().chain(&acl.groups).map(|named| named.permissions);
-        let valid = all.into_iter().chain(named).all(|permissions| permissions & !CLASS == 0);
-        (has_mask_if_needed && valid && self.0.is_empty()).then_some(acl)
+        let has_valid_bits = unnamed.into_iter().chain(named).all(|permissions| permissions & !CLASS == 0);
+        (has_mask_if_needed && has_valid_bits && self.unread.is_empty()).then_some(acl)
     }
 
     /// Read the next entry if it has this tag.
     fn take(&mut self, tag: u16) -> Option<AclEntry> {
-        let ([t0, t1, p0, p1, i0, i1, i2, i3], rest) = self.0.split_first_chunk::<ENTRY_BYTES>()?;
+        let ([t0, t1, p0, p1, i0, i1, i2, i3], rest) = self.unread.split_first_chunk::<ENTRY_BYTES>()?;
         let entry = AclEntry {
             tag: u16::from_le_bytes([*t0, *t1]),
             permissions: u16::from_le_bytes([*p0, *p1]),
@@ -171,7 +196,7 @@ impl<'a> AclEntries<'a> {
         if entry.tag != tag {
             return None;
         }
-        self.0 = rest;
+        self.unread = rest;
         Some(entry)
     }
 
@@ -212,9 +237,10 @@ impl State {
         let Some(default) = self.acl(directory, AclKind::Default) else {
             return without_lists(mode & !(umask & PERMISSIONS));
         };
-        let mode = mode & (default.mode() | !PERMISSIONS);
-        let access = Some(default.clone().with_mode(mode)).filter(|access| !access.is_minimal());
-        Inherited { mode, access, default: matches!(kind, InodeKind::Directory { .. }).then_some(default) }
+        let limited_mode = mode & (default.mode() | !PERMISSIONS);
+        let access = Some(default.clone().with_mode(limited_mode)).filter(|access| !access.is_minimal());
+        let is_directory = matches!(kind, InodeKind::Directory { .. });
+        Inherited { mode: limited_mode, access, default: is_directory.then_some(default) }
     }
 
     /// Store the lists of a new inode.
@@ -229,14 +255,14 @@ impl State {
 
     /// Update the access list after a change of the mode.
     pub(super) fn apply_mode_to_acl(&mut self, ino: Ino) {
-        let mode = self.inodes.get(&ino).map(|inode| inode.mode);
-        if let (Some(mode), Some(acl)) = (mode, self.acl(ino, AclKind::Access)) {
+        let Some(mode) = self.inodes.get(&ino).map(|inode| inode.mode) else { return };
+        if let Some(acl) = self.acl(ino, AclKind::Access) {
             self.put_xattr(ino, AclKind::Access.name(), Some(&acl.with_mode(mode).bytes()));
         }
     }
 
-    /// `None` removes the list; there need not be one. Setting an access list clears the setgid bit unless
-    /// `keep_setgid` says that the caller may set that bit.
+    /// Set a list, or remove it if `value` is `None`. Removing a list that does not exist succeeds. Setting an access
+    /// list clears the setgid bit unless `keep_setgid` says that the caller may set that bit.
     pub(crate) fn set_acl(
         &mut self,
         entry: &Entry,
@@ -253,11 +279,13 @@ impl State {
         if acl.is_some() && kind == AclKind::Default && !inode.is_directory() {
             return Err(Refusal::NotDirectory);
         }
+        // A minimal access list only sets the mode.
         let stored = acl.as_ref().filter(|acl| kind == AclKind::Default || !acl.is_minimal()).map(Acl::bytes);
         self.check_xattr_space(ino, kind.name(), stored.as_deref())?;
         if acl.is_none() && self.acl(ino, kind).is_none() {
             return Ok(Reply::Done);
         }
+
         self.put_xattr(ino, kind.name(), stored.as_deref());
         self.update_metadata(entry, ino, |inode| {
             if let (AclKind::Access, Some(acl)) = (kind, &acl) {

@@ -1,15 +1,21 @@
 //! Applying a log entry: times, exactly-once execution, and dispatch.
 //!
 //! Exactly-once execution follows Ongaro's thesis, section 6.3, as LogCabin implements it. A session keeps the result
-//! of each request until its client reports with `first_outstanding` that it no longer needs it. A request that arrives
-//! again gets the kept result. A request that was abandoned, or whose session has ended, is refused and not executed. A
-//! request beyond the limit of outstanding requests is refused as well, but this refusal is not kept: it may be
-//! executed when it arrives again. The same holds for one that must wait for a delegation.
+//! of each request until its client reports with `first_outstanding` that it no longer needs the result. For example, a
+//! client sends an `Append` with the sequence number 7, loses its connection, and sends the request again. The log then
+//! has the request twice, but the second entry only returns the kept result of the first.
+//!
+//! * A request that was abandoned, or whose session has ended, is refused and not executed.
+//! * A request beyond the limit of outstanding requests is refused as well, and so is a request that must wait for a
+//!   delegation. These two refusals are not kept, so the request may be executed when it arrives again.
 
-use super::ranges::Quotas;
+use super::cas::PutTarget;
+use super::names::RequestedMode;
+use super::ranges::{FilePosition, QuotaCheck};
+use super::rename::SeenInodes;
 use crate::state::events::Events;
-use crate::state::locks::TOKENS_FORMAT;
 use crate::state::expiry_setting::ExpirySetting;
+use crate::state::locks::TOKENS_FORMAT;
 use crate::state::{Entry, State};
 use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
 use keelfs_base::bugs::{self, Bug};
@@ -45,7 +51,7 @@ impl State {
         }
     }
 
-    /// Cluster time never falls.
+    /// Take over the index and the times of an entry. Cluster time never falls.
     fn advance(&mut self, stamp: Stamp) {
         self.applied = stamp.index;
         self.cluster = self.cluster.max(stamp.cluster);
@@ -57,6 +63,7 @@ impl State {
         }
     }
 
+    /// Apply `OpenSession`, or a command of a node. No result is kept for these.
     fn apply_outside_session(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {
         if let Command::Rewrite(rewrite) = command {
             self.check_form(command, body_length)?;
@@ -65,16 +72,20 @@ impl State {
         if body_length != 0 {
             return Err(Refusal::Invalid);
         }
-        self.refuse_for(self.conflicts(command))?;
+        self.recall_and_refuse(self.conflicts(command))?;
         match command {
-            Command::Recall(blocked) => self.recall(*blocked),
+            Command::Recall(blocked) => {
+                self.recall(*blocked);
+                Ok(Reply::Done)
+            }
             Command::OpenSession { label } => self.open_session(entry, label),
             Command::EndSession { session, last_seen } => self.expire_session(entry, *session, *last_seen),
             Command::Expire { ino, deadline } => self.expire(entry, *ino, *deadline),
             Command::Tick => Ok(Reply::Done),
             Command::Node(command) => self.apply_node_command(entry, command),
             Command::Snapshot(inner) if command.is_for_nodes() => {
-                self.check_form(command, 0).and_then(|()| self.apply_snapshot_command(entry, inner))
+                self.check_form(command, body_length)?;
+                self.apply_snapshot_command(entry, inner)
             }
             _ => Err(Refusal::SessionEnded),
         }
@@ -85,33 +96,45 @@ impl State {
             return self.outcome_after_end(ended, request);
         }
         let session = self.renew_session(entry, request)?;
+
+        // The entries of a write-behind queue are executed once by their own numbers, and need no kept results.
         if let Command::Queued(queued) = &request.command {
             self.check_form(&request.command, body_length)?;
             return self.apply_queued(entry, queued);
         }
+
+        // Execute the request at most once.
         if request.sequence < session.first_outstanding {
             return Err(Refusal::GivenUp);
         }
-        if let Some(kept) =
-            self.replies.get(&(request.session, request.sequence)).filter(|_| !bugs::is_enabled(Bug::NoDedup))
+        if let Some(kept) = self.replies.get(&(request.session, request.sequence))
+            && !bugs::is_enabled(Bug::NoDedup)
         {
             return kept.clone();
         }
         if session.kept as usize >= SESSION_OUTSTANDING_MAX {
             return Err(Refusal::TooManyOutstanding);
         }
+
         let command = &request.command;
-        self.refuse_for(self.conflicts(command))?;
+        self.recall_and_refuse(self.conflicts(command))?;
         let outcome = self.check_form(command, body_length).and_then(|()| self.execute(entry, command));
-        self.refuse_for(self.reserves_in_the_way(command, &outcome))?;
+
+        // Two refusals may have a cause that a recall removes: space that a delegation has reserved in a quota, and a
+        // lock of an overdue mount. Then the request waits for the recall, and its result is not kept.
+        self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
         if let (Command::Lock { ino, owner, range, mode, pid, .. }, Err(Refusal::LockConflict)) = (command, &outcome) {
             let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
-            self.refuse_for(Vec::from_iter(self.overdue_lock_holder(*ino, wanted)))?;
+            if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {
+                self.recall_and_refuse(vec![blocked])?;
+            }
         }
+
         self.keep_reply(request.session, request.sequence, &outcome);
         outcome
     }
 
+    /// Check that the body has the length that the command states, and that the format of the state has the command.
     fn check_form(&self, command: &Command, body_length: u64) -> Result<(), Refusal> {
         let description = command.describe();
         if description.body_length != body_length || body_length > BODY_BYTES_MAX as u64 {
@@ -120,10 +143,14 @@ impl State {
         if description.format > self.format { Err(Refusal::Unsupported) } else { Ok(()) }
     }
 
+    /// Execute a command. If it succeeds, renew the deadlines of the temporary files that it has changed, and record
+    /// its event.
     pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
         let renewable = self.renewable_by(command);
         let reply = self.dispatch(entry, command)?;
-        renewable.into_iter().for_each(|ino| self.renew_if_changed(entry, ino));
+        for ino in renewable {
+            self.renew_if_changed(entry, ino);
+        }
         self.record_success(command, &reply);
         Ok(reply)
     }
@@ -138,19 +165,24 @@ impl State {
             | Command::Recall(_)
             | Command::Rewrite(_)
             | Command::Node(_) => Err(Refusal::Invalid),
+            // `apply_in_session` handles a queued entry itself.
             Command::Queued(_) => Err(Refusal::Invalid),
             Command::KeepAlive { closed } => self.keep_alive(entry, closed),
             Command::CloseSession => self.close_session(entry),
-            Command::Make { parent, name, node, mode, umask } => self.make(entry, *parent, name, node, (*mode, *umask)),
-            Command::MakeNameless { parent, mode, umask } => self.make_nameless(entry, *parent, (*mode, *umask)),
-            Command::Link { ino, parent, name } => self.link(entry, *ino, (*parent, name), false),
-            Command::LinkNameless { ino, parent, name } => self.link(entry, *ino, (*parent, name), true),
+            Command::Make { parent, name, node, mode, umask } => {
+                self.make(entry, *parent, name, node, RequestedMode { mode: *mode, umask: *umask })
+            }
+            Command::MakeNameless { parent, mode, umask } => {
+                self.make_nameless(entry, *parent, RequestedMode { mode: *mode, umask: *umask })
+            }
+            Command::Link { ino, parent, name } => self.link(entry, *ino, *parent, name),
+            Command::LinkNameless { ino, parent, name } => self.link_nameless(entry, *ino, *parent, name),
             Command::Unlink { parent, name, expected } => self.unlink(entry, *parent, name, *expected),
             Command::RemoveDirectory { parent, name, expected } => {
                 self.remove_directory(entry, *parent, name, *expected)
             }
             Command::Rename { from, to, mode, moved, replaced } => {
-                self.rename(entry, from, to, *mode, (*moved, *replaced))
+                self.rename(entry, from, to, *mode, SeenInodes { moved: *moved, replaced: *replaced })
             }
             Command::ExchangeEntries { directory, name, inner } => {
                 self.exchange_entries(entry, *directory, name, *inner)
@@ -165,11 +197,14 @@ impl State {
                 self.replace_staged(entry, *ino, *expected, *expiry, pieces)
             }
             Command::Put { parent, name, expected, expiry, mode, length } => {
-                self.put(entry, (*parent, name), *expected, *expiry, (*mode, *length))
+                let target = PutTarget { parent: *parent, name, expected: *expected, expiry: *expiry, mode: *mode };
+                self.put(entry, target, *length)
             }
             Command::Allocate { ino, mode, offset, length } => self.allocate(entry, *ino, *mode, *offset, *length),
             Command::CopyRange { from, from_offset, to, to_offset, length } => {
-                self.copy_range(entry, (*from, *from_offset), (*to, *to_offset), *length, Quotas::Judge)
+                let source = FilePosition { ino: *from, offset: *from_offset };
+                let target = FilePosition { ino: *to, offset: *to_offset };
+                self.copy_range(entry, source, target, *length, QuotaCheck::Enforce)
             }
             Command::SetAttributes { ino, changes } => self.set_attributes(entry, *ino, changes),
             Command::SetXattr { ino, name, value, mode } => self.set_xattr(entry, *ino, name, value, *mode),
@@ -178,13 +213,15 @@ impl State {
                 self.set_acl(entry, *ino, *kind, acl.as_ref(), *keep_setgid)
             }
             Command::SetReplaceIf { ino, version } => self.set_replace_if(entry, *ino, *version),
-            Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry, false),
-            Command::SetNamelessExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry, true),
+            Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry),
+            Command::SetNamelessExpiry { ino, expiry } => self.set_nameless_expiry(entry, *ino, *expiry),
             Command::SetDefaultTtl { ino, ttl_ns } => {
                 self.set_default_ttl(entry, *ino, ttl_ns.map_or(ExpirySetting::Unset, ExpirySetting::Plain))
             }
             Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, ExpirySetting::Inside(*ttl_ns)),
-            Command::SetUnchangedTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, ExpirySetting::Unchanged(*ttl_ns)),
+            Command::SetUnchangedTtl { ino, ttl_ns } => {
+                self.set_default_ttl(entry, *ino, ExpirySetting::Unchanged(*ttl_ns))
+            }
             Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
             Command::Restore(step) => self.restore(entry, step),
@@ -192,8 +229,9 @@ impl State {
             Command::Closed { inodes } => self.closed(inodes),
             Command::Stage { length } => self.stage(entry, *length),
             Command::Transaction(transaction) => self.transact(entry, transaction),
-            Command::PutFile { parent, source, name, expected, expiry, mode } => {
-                self.put_file(entry, source, (*parent, name), *expected, *expiry, *mode)
+            Command::PutFile { parent, source: (source_name, source), name, expected, expiry, mode } => {
+                let target = PutTarget { parent: *parent, name, expected: *expected, expiry: *expiry, mode: *mode };
+                self.put_file(entry, target, source_name, *source)
             }
             Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
             Command::RegisterMount(profile) => self.register_mount(entry, profile),

@@ -17,15 +17,16 @@ impl State {
         if *changes != AttributeChanges::default() {
             self.update_metadata(entry, ino, |inode| apply_changes(inode, entry, changes));
         }
-        if changes.uid.is_some() || changes.gid.is_some() {
+        if changes.sets_owner() {
             self.drop_capabilities(ino);
         }
         if changes.mode.is_some() {
             self.apply_mode_to_acl(ino);
         }
-        // The times of a truncation belong to its write.
-        let sets_times = changes.size.is_none() && changes.atime.or(changes.mtime).is_some();
-        if sets_times || changes.mode.or(changes.uid).or(changes.gid).is_some() {
+
+        // A truncation has recorded a `Write` event, which also stands for the times that come with it.
+        let sets_times = changes.size.is_none() && (changes.atime.is_some() || changes.mtime.is_some());
+        if sets_times || changes.mode.is_some() || changes.sets_owner() {
             self.record(EventKind::Attributes, ino);
         }
         self.attributes_reply(ino)
@@ -33,10 +34,14 @@ impl State {
 }
 
 impl AttributeChanges {
-    /// Whether a file can get these attributes.
+    /// Check that a file can get these attributes: the times are valid, and the size is not too large.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         self.check_times()?;
         checked_end(self.size.unwrap_or(0), 0).map(drop)
+    }
+
+    fn sets_owner(&self) -> bool {
+        self.uid.is_some() || self.gid.is_some()
     }
 
     fn check_times(&self) -> Result<(), Refusal> {
@@ -47,7 +52,7 @@ impl AttributeChanges {
 /// A change of the owner clears the setuid and setgid bits, even if made by root (as on Linux), unless the same command
 /// sets the mode.
 fn apply_changes(inode: &mut Inode, entry: &Entry, changes: &AttributeChanges) {
-    if (changes.uid.is_some() || changes.gid.is_some()) && !inode.is_directory() {
+    if changes.sets_owner() && !inode.is_directory() {
         inode.drop_privileges(entry.credentials);
     }
     inode.mode = changes.mode.map_or(inode.mode, |mode| mode & MODE_BITS);

@@ -12,10 +12,23 @@
 //! * Each change of the content gives a new version, even if an earlier content returns.
 //! * No file has version 0. Expecting 0 means "only if the file does not exist".
 
+use super::names::RequestedMode;
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
+
+/// The arguments of [`Command::Put`](crate::Command::Put) without the content: which file gets the content, and under
+/// which condition.
+#[derive(Clone, Copy)]
+pub(crate) struct PutTarget<'a> {
+    pub parent: Ino,
+    pub name: &'a Name,
+    pub expected: Expected,
+    pub expiry: ExpiryChange,
+    /// The mode of the file if it is created.
+    pub mode: u32,
+}
 
 impl State {
     /// Replace by inode. An expected version of 0 is always refused, because the file exists. A file without a name is
@@ -35,7 +48,7 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// The same for a content of any size, which has arrived before as [pieces](super::transaction).
+    /// As [`State::replace`], for a content of any size, which has arrived before as [pieces](super::transaction).
     pub(super) fn replace_staged(
         &mut self,
         entry: &Entry,
@@ -48,7 +61,9 @@ impl State {
         self.check_replace(ino, expected, self.length_of_pieces(pieces))?;
         self.replace_with_pieces(entry, ino, pieces);
         self.change_deadline(entry, ino, expiry);
-        pieces.iter().for_each(|piece| self.release_hold(entry.session, *piece));
+        for piece in pieces {
+            self.release_hold(entry.session, *piece);
+        }
         self.attributes_reply(ino)
     }
 
@@ -58,78 +73,66 @@ impl State {
         self.check_data(ino, length, file.allocated())
     }
 
-    /// Replace by name. Creates the file with `mode` if it does not exist and `expected` allows that.
-    pub(crate) fn put(
-        &mut self,
-        entry: &Entry,
-        (parent, name): (Ino, &Name),
-        expected: Expected,
-        expiry: ExpiryChange,
-        (mode, length): (u32, u32),
-    ) -> Outcome {
-        let ino = self.file_to_put(entry, (parent, name), expected, expiry, (mode, length.into()))?;
+    /// Replace by name. Creates the file if it does not exist and the expected version allows that.
+    pub(crate) fn put(&mut self, entry: &Entry, target: PutTarget, length: u32) -> Outcome {
+        let ino = self.file_to_put(entry, target, length.into())?;
         self.replace_content(entry, ino, length);
         self.attributes_reply(ino)
     }
 
-    /// The same for a content of any size, which was written to another file before.
-    pub(super) fn put_file(
-        &mut self,
-        entry: &Entry,
-        (source_name, source): &(Name, Ino),
-        (parent, name): (Ino, &Name),
-        expected: Expected,
-        expiry: ExpiryChange,
-        mode: u32,
-    ) -> Outcome {
+    /// As [`State::put`], for a content of any size. The client has written the content to the file `source`, which has
+    /// the name `source_name` in the target's directory, and is removed.
+    pub(super) fn put_file(&mut self, entry: &Entry, target: PutTarget, source_name: &Name, source: Ino) -> Outcome {
         let mut after = self.clone();
-        // First, so that quotas count the content once.
-        after.unlink(entry, parent, source_name, Some(*source))?;
-        let content = self.file(*source)?;
-        let ino = after.file_to_put(entry, (parent, name), expected, expiry, (mode, content.allocated()))?;
+        // The source is removed first, so that quotas count the content once. `self` still has its extents.
+        after.unlink(entry, target.parent, source_name, Some(source))?;
+        let content = self.file(source)?;
+        let ino = after.file_to_put(entry, target, content.allocated())?;
         after.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
-            self.extents_of(*source).for_each(|(start, extent)| state.put_extent(ino, start, extent));
+            for (start, extent) in self.extents_of(source) {
+                state.put_extent(ino, start, extent);
+            }
             content.size()
         });
+
         *self = after;
         self.attributes_reply(ino)
     }
 
-    /// All of [`State::put`] but the new content, which has this length.
-    pub(super) fn file_to_put(
-        &mut self,
-        entry: &Entry,
-        (parent, name): (Ino, &Name),
-        expected: Expected,
-        expiry: ExpiryChange,
-        (mode, length): (u32, u64),
-    ) -> Result<Ino, Refusal> {
+    /// Find or create the file for a put, and set its deadline. Checks the expected version, and that quotas allow a
+    /// content of `length` bytes. The caller then replaces the content.
+    pub(super) fn file_to_put(&mut self, entry: &Entry, target: PutTarget, length: u64) -> Result<Ino, Refusal> {
+        let PutTarget { parent, name, expected, expiry, mode } = target;
         let directory = self.linked_directory(parent)?.clone();
-        Ok(match (self.dentry(parent, name), expected) {
+        match (self.dentry(parent, name), expected) {
             (Some(dentry), _) => {
                 let file = self.file(dentry.ino)?;
                 check_version(file, expected)?;
                 self.check_data(dentry.ino, length, file.allocated())?;
+
                 let was_temporary = file.expires_inside();
                 self.change_deadline(entry, dentry.ino, expiry);
-                // A write that names no expiry must not make a temporary file permanent. It counts as a new file.
+                // A put that names no expiry must not make a temporary file permanent. So the file gets the deadline
+                // that a new file would get.
                 if was_temporary {
                     self.expire_with_folder(entry, parent, dentry.ino);
                 }
-                dentry.ino
+                Ok(dentry.ino)
             }
-            (None, Expected::Version(version)) if version != LogIndex(0) => return Err(Refusal::NoSuchName),
+            (None, Expected::Version(version)) if version != LogIndex(0) => Err(Refusal::NoSuchName),
             (None, _) => {
                 self.check_new_name(parent, Total::file(length))?;
-                let ino = self.create(entry, (parent, &directory), name, InodeKind::EMPTY_FILE, (mode, 0));
+                let requested = RequestedMode { mode, umask: 0 };
+                let ino = self.create(entry, parent, &directory, name, InodeKind::EMPTY_FILE, requested);
                 self.set_first_deadline(entry, ino, expiry);
-                ino
+                Ok(ino)
             }
-        })
+        }
     }
 }
 
+/// Check the expected version against a file that exists.
 fn check_version(inode: &Inode, expected: Expected) -> Result<(), Refusal> {
     match expected {
         Expected::Anything => Ok(()),

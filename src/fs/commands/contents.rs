@@ -21,30 +21,36 @@ use crate::state::records::Extent;
 use crate::state::{Entry, State};
 use crate::{EventKind, Ino, Outcome, Refusal};
 use keelfs_base::limits::FILE_BYTES_MAX;
+use std::ops::Range;
 
 impl State {
     pub(crate) fn write(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
         self.file(ino)?;
         let end = checked_end(offset, u64::from(length))?;
-        self.check_range(ino, (offset, end), length.into())?;
-        self.put_data(entry, ino, (offset, end), length);
+        self.check_range(ino, offset..end, length.into())?;
+        self.put_data(entry, ino, offset, length);
         self.attributes_reply(ino)
     }
 
-    /// Put the first `length` bytes of the entry's body into this range of a file.
-    pub(super) fn put_data(&mut self, entry: &Entry, ino: Ino, (offset, end): (u64, u64), length: u32) {
-        if length > 0 {
-            self.update_content(entry, ino, |state, size| {
-                state.punch_hole(ino, offset, end);
-                state.put_extent(ino, offset, Extent { length, index: entry.index, offset: entry.body_offset });
-                size.max(end)
-            });
+    /// Put `length` bytes of the entry's body into a file at `offset`. The caller has checked the range.
+    pub(super) fn put_data(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) {
+        if length == 0 {
+            return;
         }
+        let extent = Extent { length, index: entry.index, offset: entry.body_offset };
+        let end = extent.end(offset);
+        self.update_content(entry, ino, |state, size| {
+            state.punch_hole(ino, offset, end);
+            state.put_extent(ino, offset, extent);
+            size.max(end)
+        });
     }
 
+    /// As [`State::write`], but bytes beyond the end of the file are left out.
     pub(super) fn overwrite(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
-        let within = self.file(ino)?.size().saturating_sub(offset);
-        self.write(entry, ino, offset, u32::try_from(within).map_or(length, |within| within.min(length)))
+        let bytes_to_end = self.file(ino)?.size().saturating_sub(offset);
+        let written = length.min(u32::try_from(bytes_to_end).unwrap_or(u32::MAX));
+        self.write(entry, ino, offset, written)
     }
 
     pub(crate) fn append(&mut self, entry: &Entry, ino: Ino, length: u32) -> Outcome {
@@ -81,9 +87,11 @@ impl State {
     /// `change` gets the old size and returns the new one.
     pub(super) fn update_content(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut State, u64) -> u64) {
         let Some(old_size) = self.inodes.get(&ino).map(|inode| inode.size()) else { return };
+        // Only this file changes, so its covered bytes change by as much as those of the whole tree.
         let covered_before = self.derived.allocated;
         let new_size = change(self, old_size);
         let covered_after = self.derived.allocated;
+
         self.update_inode(ino, |inode| {
             if let InodeKind::File { size, allocated } = &mut inode.kind {
                 *size = new_size;
@@ -92,6 +100,7 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
+        // A correction belongs to data that was defragmented, and a file without data has none.
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }
@@ -99,24 +108,26 @@ impl State {
         self.record(EventKind::Write, ino);
     }
 
-    /// Allocation of space for a write. No space is reserved, but privileges are dropped as by the write.
+    /// The effect of an `fallocate` that only reserves space: no space is reserved, but privileges are dropped as by a
+    /// write.
     pub(super) fn prepare_write(&mut self, entry: &Entry, ino: Ino) {
         self.update_metadata(entry, ino, |inode| drop_privileges(inode, entry));
         self.drop_capabilities(ino);
     }
 
-    /// Check that quotas permit this length of data in a range of a file, in place of what is there.
-    pub(super) fn check_range(&self, ino: Ino, (from, to): (u64, u64), length: u64) -> Result<(), Refusal> {
+    /// Check that quotas permit `length` bytes of data in a range of a file, in place of the data that is there.
+    pub(super) fn check_range(&self, ino: Ino, range: Range<u64>, length: u64) -> Result<(), Refusal> {
         if !self.has_quotas() {
             return Ok(());
         }
-        let parts = self.extents_within(ino, from, to).filter_map(|(start, extent)| extent.clip(start, from, to));
+        let parts = self.clipped_extents(ino, range.start, range.end);
         let covered = parts.fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
         self.check_data(ino, length, covered)
     }
 
     // --- extents
 
+    /// All extents of a file, each with its offset in the file, in order.
     pub(crate) fn extents_of(&self, ino: Ino) -> impl Iterator<Item = (u64, Extent)> + '_ {
         self.extents_from(ino, 0)
     }
@@ -134,6 +145,11 @@ impl State {
             .take_while(move |(start, _)| *start < to)
     }
 
+    /// The parts of extents that are within `from..to`, in order.
+    pub(crate) fn clipped_extents(&self, ino: Ino, from: u64, to: u64) -> impl Iterator<Item = (u64, Extent)> + '_ {
+        self.extents_within(ino, from, to).filter_map(move |(start, extent)| extent.clip(start, from, to))
+    }
+
     /// The extent that starts before an offset and ends after it.
     fn extent_across(&self, ino: Ino, offset: u64) -> Option<(u64, Extent)> {
         let ((_, start), extent) = self.extents.range((ino, 0)..(ino, offset)).next_back()?;
@@ -147,21 +163,19 @@ impl State {
             self.remove_extent(ino, start);
             let left = extent.clip(start, 0, from);
             let right = extent.clip(start, to, u64::MAX);
-            for (start, part) in left.into_iter().chain(right) {
-                self.put_extent(ino, start, part);
+            for (part_start, part) in left.into_iter().chain(right) {
+                self.put_extent(ino, part_start, part);
             }
         }
     }
 
-    /// Move all extents from an offset on. `location` maps old to new starts.
-    pub(super) fn shift(&mut self, ino: Ino, from: u64, location: impl Fn(u64) -> u64) {
-        let moved: Vec<_> = self
-            .extents_within(ino, from, u64::MAX)
-            .filter_map(|(start, extent)| extent.clip(start, from, u64::MAX))
-            .collect();
+    /// Move all data from the offset `from` on to other offsets. `new_start` maps the old start of an extent to its new
+    /// one.
+    pub(super) fn shift(&mut self, ino: Ino, from: u64, new_start: impl Fn(u64) -> u64) {
+        let moved: Vec<_> = self.clipped_extents(ino, from, u64::MAX).collect();
         self.punch_hole(ino, from, u64::MAX);
         for (start, extent) in moved {
-            self.put_extent(ino, location(start), extent);
+            self.put_extent(ino, new_start(start), extent);
         }
     }
 }
@@ -171,7 +185,7 @@ pub(super) fn checked_end(offset: u64, length: u64) -> Result<u64, Refusal> {
     offset.checked_add(length).filter(|end| *end <= FILE_BYTES_MAX).ok_or(Refusal::FileTooLarge)
 }
 
-/// Writes by root keep setuid and setgid bits.
+/// Clear the setuid and setgid bits after a write, unless root has written.
 fn drop_privileges(inode: &mut Inode, entry: &Entry) {
     if entry.credentials.uid != 0 {
         inode.drop_privileges(entry.credentials);

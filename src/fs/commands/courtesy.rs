@@ -1,6 +1,11 @@
-//! A mount that is silent beyond its lifetime is *overdue*. Its programs would lose their locks and queued changes with
-//! its session, so the leader lets the session live on while nobody needs anything of it. Whoever does need something
-//! waits no longer than without this courtesy.
+//! Courtesy: the session of a silent mount lives on while nobody needs what the session holds.
+//!
+//! A mount that is silent beyond the lifetime of its session is *overdue*. If the session ended, the mount's programs
+//! would lose their locks and their queued changes. So the leader does not end the session at once. For example, a
+//! machine is cut off for a minute while a program there holds a lock. If no other client asks for the lock, the
+//! program just continues. If another client asks, the courtesy is withdrawn, and the session ends.
+//!
+//! A client that needs something from an overdue mount waits no longer than it would without courtesy.
 
 use crate::interface::types::IDLE_FORMAT;
 use crate::state::outages::Courtesy;
@@ -20,32 +25,35 @@ impl State {
             None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
         };
         let has_other_waiters = |ino| self.locks.waiting(ino).any(|waiter| waiter.session != session);
-        // Others may watch an ephemeral file without a request: it tells them that its client runs.
-        let mut ephemerals = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
-        is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && ephemerals.next().is_none()
+        // Other clients may watch an ephemeral file without any request: the file tells them that its client runs.
+        let has_ephemerals = || self.derived.ephemerals_of(session).next().is_some();
+        is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && !has_ephemerals()
     }
 
+    /// Whether the format of the state lets an idle cluster make fewer renewals and ticks.
     pub fn allows_idling(&self) -> bool {
         self.format >= IDLE_FORMAT
     }
 
-    /// Whether this is the session of a mount that holds nothing. Its mount may then rely on courtesy, and renew seldom.
+    /// Whether this is the session of a mount that holds nothing: no delegation, lock, orphan or fenced program. Such a
+    /// mount may rely on courtesy, and renew its session seldom.
     pub fn may_idle(&self, session: SessionId) -> bool {
-        let mut reports = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
+        let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         self.allows_idling()
             && self.deserves_courtesy(session)
             && !self.delegations.active.contains(&session)
             && self.locks.inodes_of(session).next().is_none()
-            && self.holds_of(session, Ino(0)).next().is_none()
-            && !reports.any(|(_, incident)| incident.session == session)
+            && self.holds_of(session).next().is_none()
+            && !fenced.any(|(_, incident)| incident.session == session)
     }
 
-    /// The sessions that may rest, and when each was last renewed.
+    /// The sessions that [may idle](State::may_idle), and when each was last renewed.
     pub fn sessions_that_may_idle(&self) -> impl Iterator<Item = (SessionId, ClusterTime)> {
-        let resting = self.outages.courtesies.iter().map(|(id, _)| *id).filter(|id| self.may_idle(*id));
-        resting.filter_map(|id| Some((id, self.sessions.get(&id)?.last_seen)))
+        let mounts = self.outages.courtesies.iter().map(|(id, _)| *id);
+        mounts.filter(|id| self.may_idle(*id)).filter_map(|id| Some((id, self.sessions.get(&id)?.last_seen)))
     }
 
+    /// Whether the session exists, and has been silent beyond its lifetime.
     pub(crate) fn is_overdue(&self, id: SessionId) -> bool {
         self.sessions.get(&id).is_some_and(|session| self.deadline_of(id, session) <= self.cluster)
     }
@@ -59,34 +67,38 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The mount of this session was heard.
+    /// Grant a withdrawn courtesy again, because the mount has renewed its session.
     pub(super) fn restore_courtesy(&mut self, session: SessionId) {
         if self.outages.courtesies.get(&session) == Some(&Courtesy::Withdrawn) {
             self.outages.courtesies.insert(session, Courtesy::Granted);
         }
     }
 
+    /// Withdraw the courtesy of this session if its mount is overdue, so that the leader ends the session.
     pub(super) fn withdraw_courtesy(&mut self, session: SessionId) {
         if self.courtesy_in_use(session).is_some() {
             self.outages.courtesies.insert(session, Courtesy::Withdrawn);
         }
     }
 
-    /// `None`: this is no session of an overdue mount.
+    /// The courtesy of an overdue mount. `None` if the session is not that of a mount, or is not overdue.
     pub(super) fn courtesy_in_use(&self, session: SessionId) -> Option<Courtesy> {
         self.outages.courtesies.get(&session).copied().filter(|_| self.is_overdue(session))
     }
 
-    /// The overdue mount whose lock is in the way of this one. A request that does not wait for the lock leaves no
-    /// trace, so it must recall the mount's delegation, or else its courtesy.
+    /// What to recall if a lock of an overdue mount conflicts with the lock `wanted`: the mount's delegation, or else
+    /// its courtesy. Without a recall, a request that does not wait for the lock would leave no trace in the state, and
+    /// the leader would never learn that the lock is needed.
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
-        let holder = self.locks.test(ino, wanted).ok()??.session;
+        let Ok(Some(LockHolder { session: holder, .. })) = self.locks.test(ino, wanted) else { return None };
         if self.format < COURTESY_FORMAT || holder == wanted.session || !self.is_overdue(holder) {
             return None;
         }
+
         let cause = Cause::Inode(ino);
-        let of_session = self.courtesy_in_use(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
-        self.delegations.blocked(holder, cause).or(of_session)
+        // A courtesy is identified like a delegation, by an entry: the one that has opened the session.
+        let courtesy = self.courtesy_in_use(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
+        self.delegations.blocked(holder, cause).or(courtesy)
     }
 }
 

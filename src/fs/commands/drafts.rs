@@ -2,12 +2,15 @@
 //!
 //! The client writes a file without a name, then copies the attributes of the old file, sets `replace-if`, links the
 //! file under a [reserved name](Name::is_draft), and renames it. These are ordinary calls, so the kernel checks the
-//! permissions and tells its watchers. The rules here add what no client can ensure between two calls.
+//! permissions and tells its watchers. But between two calls, the client's machine may fail, or another client may
+//! change the old file. So the state machine adds two rules: a draft disappears with its session, and its rename is
+//! refused if the draft lacks something that the old file has.
 
 use crate::state::inode::Inode;
 use crate::state::{Entry, State};
 use crate::{Ino, NANOS_PER_SECOND, Name, Refusal};
 
+/// From this format on, the rules for drafts apply.
 const DRAFTS_FORMAT: u32 = 16;
 
 impl Name {
@@ -20,37 +23,49 @@ impl Name {
 }
 
 impl State {
+    /// Whether this inode is a draft if it has this name.
     pub(super) fn is_draft(&self, name: &Name, inode: &Inode) -> bool {
         self.format >= DRAFTS_FORMAT && inode.replace_if().is_some() && name.is_draft()
     }
 
-    /// A draft is ephemeral from its first name until its rename, so a machine that fails leaves none behind.
+    /// Make a draft ephemeral when it is about to get its first name. It stays ephemeral until its rename, so a machine
+    /// that fails leaves no draft behind. Does nothing for other inodes.
     pub(super) fn begin_draft(&mut self, entry: &Entry, ino: Ino, name: &Name) {
         if self.inodes.get(&ino).is_some_and(|inode| !inode.is_linked() && self.is_draft(name, inode)) {
             self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = Some(entry.session)));
         }
     }
 
-    /// Make a draft an ordinary file, unless it lacks something that the replaced file has.
+    /// Make a draft an ordinary file, just before its rename. Fails if the draft lacks something that the replaced file
+    /// has.
     pub(super) fn end_draft(&mut self, ino: Ino, replaced: Option<Ino>) -> Result<(), Refusal> {
         if let Some(replaced) = replaced {
-            let (draft, old) = (self.inode(ino)?, self.inode(replaced)?);
-            // A `chmod`, a link or a new expiry may have come after the attributes were copied.
+            let draft = self.inode(ino)?;
+            let old = self.inode(replaced)?;
+            // The attributes were copied after the last write to the draft. A later `chmod`, link or expiry of the old
+            // file may be missing from the draft.
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }
-            // Only root sees the attributes `trusted.*`, and a user namespace shows all unmapped ids alike.
+            // The client may have been unable to copy everything: only root sees the attributes `trusted.*`, and a user
+            // namespace shows all unmapped ids alike.
             if old.xattr_bytes > draft.xattr_bytes || (old.uid, old.gid) != (draft.uid, draft.gid) {
                 return Err(Refusal::NotPermitted);
             }
-            // The attribute `expires` is rounded to seconds, and no file may expire early.
-            let lost_ns = old.deadline().zip(draft.deadline()).and_then(|(old, new)| old.0.checked_sub(new.0));
-            if lost_ns.is_some_and(|ns| ns < NANOS_PER_SECOND.into()) && old.expires_inside() == draft.expires_inside()
-            {
+            // The client has copied the deadline through the attribute `expires`, which is rounded to seconds. No file
+            // may expire early, so a deadline that was rounded down becomes exact again.
+            if has_rounded_deadline(draft, old) {
                 self.put_deadline(ino, old.rare.get().deadline);
             }
         }
         self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = None));
         Ok(())
     }
+}
+
+/// Whether the deadline of the draft has the form of the old file's, and precedes that deadline by less than a second.
+fn has_rounded_deadline(draft: &Inode, old: &Inode) -> bool {
+    let (Some(copied), Some(exact)) = (draft.deadline(), old.deadline()) else { return false };
+    let lost_ns = exact.0.checked_sub(copied.0);
+    lost_ns.is_some_and(|ns| ns < NANOS_PER_SECOND.into()) && old.expires_inside() == draft.expires_inside()
 }

@@ -1,7 +1,11 @@
-//! Recording events. Commands do it when they change something, so refused and repeated requests have none.
+//! Recording the events that `keelfs watch` prints.
 //!
-//! An event has the path at its own entry, which costs a walk to the root. The work is bounded: a rescan of everything
-//! stands for a path that is too long, and for a file with too many names.
+//! A command records an event when it changes something, so refused and repeated requests have no events. For example,
+//! a write to a file with the names `/a` and `/b` records a `Write` event for each name.
+//!
+//! An event contains the path as it is at that entry, which costs a walk to the root. The work is bounded: if a path is
+//! too long, or a file has too many names, the events of the entry are marked as incomplete. Watchers then get one
+//! rescan of everything instead.
 
 use crate::interface::description::ImpliedEvent;
 use crate::state::State;
@@ -14,11 +18,14 @@ impl State {
         self.events.take(self.applied)
     }
 
+    /// Execute [`Command::Closed`].
     pub(super) fn closed(&mut self, inodes: &[Ino]) -> Outcome {
         if inodes.len() > CLOSED_FILES_MAX {
             return Err(Refusal::Invalid);
         }
-        inodes.iter().for_each(|ino| self.record(EventKind::Close, *ino));
+        for ino in inodes {
+            self.record(EventKind::Close, *ino);
+        }
         Ok(Reply::Done)
     }
 
@@ -26,7 +33,7 @@ impl State {
     pub(super) fn record_success(&mut self, command: &Command, reply: &Reply) {
         match (command.describe().event, reply) {
             (ImpliedEvent::Close, Reply::Attributes(file)) => self.record(EventKind::Close, file.ino),
-            (ImpliedEvent::Attributes(ino), _) => self.record(EventKind::Attributes, ino),
+            (ImpliedEvent::AttributesOf(ino), _) => self.record(EventKind::Attributes, ino),
             (ImpliedEvent::Close | ImpliedEvent::NoEvent, _) => {}
         }
     }
@@ -38,23 +45,27 @@ impl State {
         }
         let names: Vec<_> = self.links_of(ino).take(EVENT_NAMES_MAX.saturating_add(1)).collect();
         self.events.is_incomplete |= names.len() > EVENT_NAMES_MAX;
-        names.iter().for_each(|(parent, name)| self.record_at(kind.clone(), (*parent, name), ino, None));
-    }
-
-    /// Record that an inode is about to lose this name.
-    pub(super) fn record_removal(&mut self, at: (Ino, &Name), ino: Ino) {
-        self.record_at(EventKind::Remove, at, ino, self.has_one_name(ino).then_some(ino));
-    }
-
-    /// Record that an inode is about to lose all these names.
-    pub(super) fn record_removals(&mut self, names: &[(Ino, Name)], ino: Ino) {
-        self.events.is_incomplete |= names.len() > EVENT_NAMES_MAX;
-        for (left, (parent, name)) in (0..names.len()).rev().zip(names) {
-            self.record_at(EventKind::Remove, (*parent, name), ino, (left == 0).then_some(ino));
+        for (parent, name) in &names {
+            self.record_at(kind.clone(), *parent, name, ino);
         }
     }
 
-    /// Versions have changed since their events were recorded.
+    /// Record that an inode is about to lose this name.
+    pub(super) fn record_removal(&mut self, parent: Ino, name: &Name, ino: Ino) {
+        let deleted = self.has_one_name(ino).then_some(ino);
+        self.record_with_deleted(EventKind::Remove, parent, name, ino, deleted);
+    }
+
+    /// Record that an inode is about to lose `names`, which are all its names.
+    pub(super) fn record_removals(&mut self, names: &[(Ino, Name)], ino: Ino) {
+        self.events.is_incomplete |= names.len() > EVENT_NAMES_MAX;
+        for (position, (parent, name)) in names.iter().enumerate() {
+            let is_last = position.saturating_add(1) == names.len();
+            self.record_with_deleted(EventKind::Remove, *parent, name, ino, is_last.then_some(ino));
+        }
+    }
+
+    /// Correct the versions in the recorded events, after a command has changed versions again.
     pub(super) fn update_recorded_versions(&mut self) {
         for event in &mut self.events.list {
             event.version = self.inodes.get(&event.ino).map_or(event.version, |inode| inode.version);
@@ -65,25 +76,44 @@ impl State {
         self.inodes.get(&ino).is_some_and(|inode| inode.is_directory() || inode.nlink == 1)
     }
 
-    pub(super) fn record_at(&mut self, kind: EventKind, at: (Ino, &Name), ino: Ino, deleted: Option<Ino>) {
-        if let Some(site) = self.site(at) {
+    /// Record an event at one name of an inode.
+    pub(super) fn record_at(&mut self, kind: EventKind, parent: Ino, name: &Name, ino: Ino) {
+        self.record_with_deleted(kind, parent, name, ino, None);
+    }
+
+    /// As [`State::record_at`]. `deleted` is the inode that loses its last name through the change, if any.
+    pub(super) fn record_with_deleted(
+        &mut self,
+        kind: EventKind,
+        parent: Ino,
+        name: &Name,
+        ino: Ino,
+        deleted: Option<Ino>,
+    ) {
+        if let Some(site) = self.event_site(parent, name) {
             self.record_at_site(kind, site, ino, deleted);
         }
     }
 
     fn record_at_site(&mut self, kind: EventKind, site: Site, ino: Ino, deleted: Option<Ino>) {
-        if let Some(inode) = self.inodes.get(&ino) {
-            let (index, file, version) = (self.applied, inode.file_kind(), inode.version);
-            self.events.add(Event { index, kind, site, ino, file, version, deleted });
-        }
+        let Some(inode) = self.inodes.get(&ino) else { return };
+        let file = inode.file_kind();
+        self.events.add(Event { index: self.applied, kind, site, ino, file, version: inode.version, deleted });
     }
 
-    /// `None`: the events of this entry are incomplete.
-    pub(super) fn site(&mut self, (directory, name): (Ino, &Name)) -> Option<Site> {
-        let above = if self.events.is_incomplete { None } else { self.path_to(directory) };
-        let path = above.map(|above| [&above, &b"/"[..], name.as_bytes()].concat());
-        let path = path.filter(|path| path.len() <= PATH_BYTES_MAX);
-        self.events.is_incomplete = path.is_none();
-        Some(Site { directory, path: path?.into() })
+    /// The site of a name, for an event. Returns `None` if the events of this entry are incomplete. They become
+    /// incomplete here if the name has no path, or a path that is too long.
+    pub(super) fn event_site(&mut self, directory: Ino, name: &Name) -> Option<Site> {
+        if self.events.is_incomplete {
+            return None;
+        }
+        let path = self.path_to(directory).map(|above| [&above, &b"/"[..], name.as_bytes()].concat());
+        match path {
+            Some(path) if path.len() <= PATH_BYTES_MAX => Some(Site { directory, path: path.into() }),
+            _ => {
+                self.events.is_incomplete = true;
+                None
+            }
+        }
     }
 }

@@ -1,15 +1,23 @@
 //! Exchange of all entries of a directory with those of one of its subdirectories.
 //!
-//! A restore uploads a tree into a hidden subdirectory and then makes it visible in one step. The root cannot be
-//! renamed, and a mount of a directory, or a program that works in it, would not notice a rename: so the inodes of the
-//! two directories stay where they are, and everything in them changes places.
+//! A restore uploads a tree into a hidden subdirectory and then makes it visible in one step. A rename cannot do that:
+//! the root cannot be renamed, and a mount of a directory, or a program that works in it, would keep the old inode. So
+//! the inodes of the two directories stay where they are, and everything in them changes places.
 //!
-//! Cost: one log entry moves every name in the two directories, so the number of names is limited. What is below them
-//! does not matter.
+//! In this file, `outer` is the directory, `inner` is the subdirectory, and `name` is the name of `inner` in `outer`:
+//!
+//! ```text
+//! before   outer: old1, old2, name → inner    inner: new1
+//! after    outer: new1, name → inner          inner: old1, old2
+//! ```
+//!
+//! Cost: one log entry moves every name in the two directories, so the number of names is limited. What is below those
+//! names does not matter.
 
 use super::quotas::TotalChange;
-use crate::state::inode::{Inode, RareFields};
+use crate::state::inode::Inode;
 use crate::state::records::Dentry;
+use crate::state::totals::Total;
 use crate::state::touched::Object;
 use crate::state::{Entry, State};
 use crate::{EventKind, Ino, Name, Outcome, Refusal, Reply};
@@ -17,6 +25,7 @@ use bytes::Bytes;
 use keelfs_base::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES};
 
 impl State {
+    /// Execute [`Command::ExchangeEntries`](crate::Command::ExchangeEntries).
     pub(super) fn exchange_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) -> Outcome {
         self.check_exchange(outer, name, inner, EXCHANGED_BYTES_MAX)?;
         self.check_exchanged_totals(outer, inner)?;
@@ -24,19 +33,27 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// Make the exchange, after the caller has checked it.
     pub(super) fn swap_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) {
-        let beside = self.derived.total(outer).minus(self.weight(inner));
+        let beside = self.total_beside(outer, inner);
         let was_folder = self.is_folder(outer);
+
         self.without_totals(|state| {
             state.remove_name(entry, outer, name);
-            let (from_outer, from_inner) = (state.take_entries(outer), state.take_entries(inner));
+            let from_outer = state.take_entries(outer);
+            let from_inner = state.take_entries(inner);
             state.exchange_xattrs(outer, inner);
             state.exchange_attributes(entry, outer, inner);
-            from_outer.iter().for_each(|(name, dentry)| state.put_dentry(inner, name, *dentry));
-            from_inner.iter().for_each(|(name, dentry)| state.put_dentry(outer, name, *dentry));
+            for (moved_name, dentry) in &from_outer {
+                state.put_dentry(inner, moved_name, *dentry);
+            }
+            for (moved_name, dentry) in &from_inner {
+                state.put_dentry(outer, moved_name, *dentry);
+            }
             state.add_name(entry, outer, name, inner);
         });
-        // What is below `outer` stays the same as a whole.
+
+        // Everything is still below `outer`, so only the total of `inner` changes.
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, beside);
         }
@@ -46,42 +63,49 @@ impl State {
         self.record(EventKind::Rescan, outer);
     }
 
-    /// What an exchange may touch: each name in one of the directories may appear in the other one.
-    pub(crate) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
-        let names = self.entries_of(outer).chain(self.entries_of(inner));
-        let both = move |(name, _): (Name, Dentry)| [Object::Name(outer, name.clone()), Object::Name(inner, name)];
-        [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names.flat_map(both))
+    /// The total of `outer` without `inner` and what is below `inner`.
+    pub(super) fn total_beside(&self, outer: Ino, inner: Ino) -> Total {
+        self.derived.total(outer).minus(self.weight(inner))
     }
 
-    /// Check that `inner` is the directory at this name, and has no entry that would take the name.
+    /// What an exchange may touch: each name in one of the directories may appear in the other one.
+    pub(crate) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
+        let entries = self.entries_of(outer).chain(self.entries_of(inner));
+        let names = entries.flat_map(move |(name, _)| [Object::Name(outer, name.clone()), Object::Name(inner, name)]);
+        [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names)
+    }
+
+    /// Check that `inner` is the directory at `name` in `outer`. Also check that `inner` has no entry of that name,
+    /// which could not move to `outer`.
     pub(super) fn check_hidden(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {
         self.linked_directory(outer)?;
         self.lookup_expected(outer, name, Some(inner))?;
         self.directory(inner)?;
-        self.dentry(inner, name).map_or(Ok(()), |_| Err(Refusal::NameTaken))
+        if self.dentry(inner, name).is_some() { Err(Refusal::NameTaken) } else { Ok(()) }
     }
 
-    /// `bytes_max`: the limit of the names in both directories.
+    /// Check everything but quotas. `bytes_max` limits the total size of the names in both directories.
     pub(super) fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino, bytes_max: usize) -> Result<(), Refusal> {
         self.check_hidden(outer, name, inner)?;
-        let bytes = |(name, _): (Name, Dentry)| name.as_bytes().len().saturating_add(EXCHANGED_NAME_BYTES);
-        let mut left = bytes_max;
-        for entry in self.entries_of(outer).chain(self.entries_of(inner)) {
-            left = left.checked_sub(bytes(entry)).ok_or(Refusal::TOO_MUCH_WORK)?;
+        let mut bytes_left = bytes_max;
+        for (moved_name, _) in self.entries_of(outer).chain(self.entries_of(inner)) {
+            let bytes = moved_name.as_bytes().len().saturating_add(EXCHANGED_NAME_BYTES);
+            bytes_left = bytes_left.checked_sub(bytes).ok_or(Refusal::TOO_MUCH_WORK)?;
         }
         Ok(())
     }
 
-    /// What is below `outer` stays the same as a whole; only a quota of `inner` may be exceeded.
+    /// Check the quotas. Everything stays below `outer`, so only a quota of `inner` can be exceeded.
     fn check_exchanged_totals(&self, outer: Ino, inner: Ino) -> Result<(), Refusal> {
         let inside = self.derived.total(inner);
-        let beside = self.derived.total(outer).minus(self.weight(inner));
+        let beside = self.total_beside(outer, inner);
         self.check_quotas(&[
             TotalChange { directory: inner, added: beside, removed: inside },
             TotalChange { directory: outer, added: inside, removed: beside },
         ])
     }
 
+    /// The entries of a directory, in the order of a listing.
     pub(crate) fn entries_of(&self, directory: Ino) -> impl Iterator<Item = (Name, Dentry)> + '_ {
         let names = self.derived.cookies.range((directory, 0)..=(directory, u64::MAX)).map(|(_, name)| name.clone());
         names.filter_map(move |name| Some((name.clone(), self.dentry(directory, &name)?)))
@@ -90,41 +114,46 @@ impl State {
     /// Remove all dentries of a directory. The caller updates the inode.
     fn take_entries(&mut self, directory: Ino) -> Vec<(Name, Dentry)> {
         let entries: Vec<_> = self.entries_of(directory).collect();
-        entries.iter().for_each(|(name, _)| self.remove_dentry(directory, name));
+        for (name, _) in &entries {
+            self.remove_dentry(directory, name);
+        }
         entries
     }
 
+    /// Give each of the two inodes the extended attributes of the other. The caller updates the inodes.
     pub(super) fn exchange_xattrs(&mut self, outer: Ino, inner: Ino) {
-        let of = |ino| -> Vec<(Bytes, Bytes)> {
+        let copy_of = |ino| -> Vec<(Bytes, Bytes)> {
             self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone())).collect()
         };
-        let (from_outer, from_inner) = (of(outer), of(inner));
+        let from_outer = copy_of(outer);
+        let from_inner = copy_of(inner);
         self.remove_xattrs(outer);
         self.remove_xattrs(inner);
         self.xattrs.extend(from_outer.into_iter().map(|(name, value)| ((inner, name), value)));
         self.xattrs.extend(from_inner.into_iter().map(|(name, value)| ((outer, name), value)));
     }
 
-    /// The attributes, with the counts of entries, attributes and links, follow the entries.
+    /// Exchange the attributes of the two inodes, including their counts of entries, extended attributes and links.
     fn exchange_attributes(&mut self, entry: &Entry, outer: Ino, inner: Ino) {
-        let (Some(old_outer), Some(old_inner)) = (self.inodes.get(&outer).cloned(), self.inodes.get(&inner).cloned())
-        else {
-            return;
-        };
+        let Some(old_outer) = self.inodes.get(&outer).cloned() else { return };
+        let Some(old_inner) = self.inodes.get(&inner).cloned() else { return };
         self.put_inode(outer, with_content_of(entry, &old_outer, &old_inner));
         self.put_inode(inner, with_content_of(entry, &old_inner, &old_outer));
     }
 }
 
-/// This inode with the entries and attributes of another one. Its own lifetime stays: the root must not expire.
+/// The directory `own` with the attributes of `other`. Its own deadline and session stay, because the root must neither
+/// expire nor be ephemeral.
 fn with_content_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
-    Inode {
+    let mut inode = Inode {
         btime: own.btime,
         ctime: entry.next_ctime(own.ctime),
         version: entry.index,
         change: entry.index,
         creator: own.creator,
-        rare: RareFields { replace_if: Some(entry.index), ..own.rare.get() }.into(),
+        rare: own.rare.clone(),
         ..other.clone()
-    }
+    };
+    inode.mark_moved(entry.index);
+    inode
 }

@@ -15,7 +15,6 @@
 //! carries it, and is converted back by the same clock. The time that files get as their mtime is unsuitable: after a
 //! leader whose clock was ahead, that time may stay ahead under correct leaders, so a file could expire early.
 
-use crate::state::inode::Inode;
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
@@ -25,15 +24,18 @@ use keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 impl State {
-    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name, unless `nameless`: the renewal
-    /// of a file that has just expired must not succeed.
-    pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange, nameless: bool) -> Outcome {
+    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name: the renewal of a file that has
+    /// just expired must not succeed.
+    pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
+        self.linked_inode(ino)?;
+        self.set_nameless_expiry(entry, ino, expiry)
+    }
+
+    /// As [`State::set_expiry`], but the inode may be without a name.
+    pub(super) fn set_nameless_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
             return Err(Refusal::NotPermitted);
-        }
-        if !nameless {
-            self.linked_inode(ino)?;
         }
         self.change_deadline(entry, ino, expiry);
         self.update_metadata(entry, ino, |_| {});
@@ -80,44 +82,45 @@ impl State {
     /// Remove an inode whose deadline has passed, as proposed by the leader. Does nothing if the deadline was changed
     /// or has not passed, if the inode is a directory with entries, or if it waits for an unlock.
     pub(crate) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
-        let due = |inode: &Inode| {
-            (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
-                || bugs::is_enabled(Bug::ExpiryWithoutRecheck)
-        };
-        if let Some(inode) = self.inodes.get(&ino).filter(|inode| due(inode) && !self.waits_for_unlock(ino)) {
-            let deadline = inode.rare.get().deadline;
+        let Some(inode) = self.inodes.get(&ino) else { return Ok(Reply::Done) };
+        let is_due = inode.effective_deadline() == Some(deadline) && deadline <= entry.now;
+        if (is_due || bugs::is_enabled(Bug::ExpiryWithoutRecheck)) && !self.waits_for_unlock(ino) {
+            let setting = inode.rare.get().deadline;
             self.remove_all_names(entry, ino);
-            // The deadline of a folder ends with the last name. Here it stays, for `check_lockable`.
-            self.put_deadline(ino, deadline);
+            // Removing the last name has ended a deadline that came from a folder for temporary files. That deadline is
+            // put back, because `check_lockable` recognizes an expired temporary file by it.
+            self.put_deadline(ino, setting);
         }
         Ok(Reply::Done)
     }
 
-    /// Remove the ephemeral inodes of a session that has ended: files first, newer before older, because entries of a
-    /// directory are mostly newer than the directory. A directory that still has entries gets a deadline that has
-    /// passed, so it is removed once it is empty. Inodes beyond [`EPHEMERAL_NAMES_AT_ONCE_MAX`] get such a deadline
-    /// too, and are removed by one log entry each: the cost of a removed name grows with the number of sessions, and no
-    /// entry may block the replicas for long.
+    /// Remove the ephemeral inodes of a session that has ended. Two kinds of inodes get a deadline that has passed
+    /// instead, and are removed later, by one log entry each:
+    ///
+    /// * A directory that still has entries. It expires once it is empty.
+    /// * The inodes beyond [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names. The cost of a removed name grows with the number of
+    ///   sessions, and no entry may block the replicas for long.
     pub(super) fn end_ephemerals(&mut self, entry: &Entry, session: SessionId) {
-        let inodes = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
-        let mut inodes: Vec<_> = inodes.map(|(_, ino)| *ino).collect();
+        // Files come first, and newer inodes before older ones, because the entries of a directory are mostly newer
+        // than the directory.
+        let mut inodes: Vec<_> = self.derived.ephemerals_of(session).collect();
         inodes.sort_by_key(|ino| (self.is_directory(*ino), std::cmp::Reverse(*ino)));
+
         let mut names = 0_u32;
         for ino in inodes {
             self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = None));
-            names = names.saturating_add(self.inodes.get(&ino).map_or(0, |inode| inode.nlink));
-            match self.inodes.get(&ino) {
-                Some(inode) if inode.entries() == 0 && names <= EPHEMERAL_NAMES_AT_ONCE_MAX => {
-                    self.remove_all_names(entry, ino);
-                }
-                _ => self.update_metadata(entry, ino, |inode| {
-                    inode.rare.update(|rare| rare.deadline = ExpirySetting::Plain(entry.now))
-                }),
+            let Some(inode) = self.inodes.get(&ino) else { continue };
+            names = names.saturating_add(inode.nlink);
+            if inode.entries() == 0 && names <= EPHEMERAL_NAMES_AT_ONCE_MAX {
+                self.remove_all_names(entry, ino);
+            } else {
+                let passed = ExpirySetting::Plain(entry.now);
+                self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = passed));
             }
         }
     }
 
-    fn is_directory(&self, ino: Ino) -> bool {
+    pub(super) fn is_directory(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(|inode| inode.is_directory())
     }
 
@@ -128,6 +131,7 @@ impl State {
     }
 }
 
+/// The cluster time of a date, by the leader's clock in this entry. A date in the past becomes the time of the entry.
 fn deadline_at(entry: &Entry, unix_seconds: i64) -> ClusterTime {
     let at = i128::from(unix_seconds).saturating_mul(NANOS_PER_SECOND);
     let left = at.saturating_sub(nanos_of(entry.clock)).max(0);

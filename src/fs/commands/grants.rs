@@ -1,7 +1,12 @@
-//! Which inodes a session may borrow.
+//! Which inodes a session may borrow for write-behind.
 //!
-//! No queued change may fail. So nothing else may change a held inode, and a delegation has a reserve in each quota
-//! above its inodes. The reserve is twice what a queue holds, and the delegation is recalled when it is entered.
+//! A mount reports success to its programs before the cluster has their changes, so no queued change may fail. For
+//! example, a mount has borrowed a file and has queued a write. Nothing may then delete the file, or use up the quota
+//! above it. So two things hold:
+//!
+//! * Only the holder changes a borrowed inode. Other commands first [recall](super::recalls) the delegation.
+//! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use. The reserve is
+//!   twice what a queue can hold. When the usage of the quota reaches into the reserve, the delegation is recalled.
 //!
 //! Decision: the root is never granted. All paths lead through it, so a dead holder would stop every client.
 
@@ -16,33 +21,39 @@ use keelfs_base::limits::{
 };
 use std::collections::BTreeSet;
 
-/// The most names of a held file.
+/// The most names of a borrowed file.
 pub(crate) const NAMES_MAX: u32 = 16;
-/// The most extents of a granted file with holes.
+/// A file with holes is granted only if it has fewer extents than this.
 const EXTENTS_MAX: usize = 4096;
 /// The most extended attributes, extents and locks in one grant, in bytes. The response contains them.
 const GRANT_BYTES_MAX: usize = 512 << 10;
+/// What one extent or lock counts towards [`GRANT_BYTES_MAX`].
 const ITEM_BYTES: usize = 64;
+/// The most quotas in which one delegation has a reserve.
 const QUOTAS_MAX: usize = 64;
 /// How many numbers for new inodes a session gets at once.
 const NUMBERS: u64 = 4096;
+/// What one delegation reserves in one quota.
 const RESERVE: Total = Total { files: 2 * QUEUE_CHANGES_MAX as u64, bytes: 2 * QUEUE_BYTES_MAX as u64 };
 
 impl State {
+    /// Lend the session those inodes of the grant that it can have now, and give its queue numbers for new inodes.
     pub(super) fn grant(&mut self, entry: &Entry, grant: &Grant, queue: &mut Queue) {
         let Some(mut delegation) = self.delegation_for(entry, grant) else { return };
+
         let mut bytes_left = GRANT_BYTES_MAX;
         let awaited = self.awaited_listings();
         for ino in grant.inodes.iter().take(QUEUED_ITEMS_MAX) {
             if self.listings_with(*ino).any(|directory| awaited.contains(&directory)) {
                 continue;
             }
-            if let Some(left) = self.bytes_to_lend(entry.session, *ino).and_then(|bytes| bytes_left.checked_sub(bytes))
-            {
+            let Some(bytes) = self.bytes_to_lend(entry.session, *ino) else { continue };
+            if let Some(left) = bytes_left.checked_sub(bytes) {
                 bytes_left = left;
                 self.lend(entry.session, &mut delegation, *ino);
             }
         }
+
         if delegation.shares == 0 {
             return;
         }
@@ -53,8 +64,8 @@ impl State {
         }
     }
 
-    /// The directories that somebody may be waiting to list. A listing needs all its inodes at once, so none of them is
-    /// lent again until the last holder has returned.
+    /// The directories that somebody may be waiting to list. A listing needs a directory and all its entries at once,
+    /// so none of these inodes is lent again until the last holder has returned its delegation.
     fn awaited_listings(&self) -> BTreeSet<Ino> {
         let mut directories = BTreeSet::new();
         if self.format < COURTESY_FORMAT {
@@ -68,12 +79,14 @@ impl State {
         directories
     }
 
-    /// An inode and its directories. No file with more names than these is lent.
+    /// The inodes whose listings need this inode: its directories, and the inode itself. At most [`NAMES_MAX`]
+    /// directories are returned, because a file with more names is never lent.
     fn listings_with(&self, ino: Ino) -> impl Iterator<Item = Ino> {
-        self.derived.parents_from(ino, Ino(0)).take(NAMES_MAX as usize).chain([ino])
+        self.derived.parents(ino).take(NAMES_MAX as usize).chain([ino])
     }
 
-    /// The delegation that a grant adds to.
+    /// The delegation that a grant adds to: the current one of the session, or a new one. `None` if the current
+    /// delegation is recalled, or if none may begin now.
     fn delegation_for(&self, entry: &Entry, &Grant { format, lifetime_ns, within, .. }: &Grant) -> Option<Delegation> {
         if let Some(delegation) = self.delegations.active.get(&entry.session) {
             return delegation.recalled.is_none().then(|| delegation.clone());
@@ -85,7 +98,8 @@ impl State {
             && !self.lifetimes.contains(&entry.session);
         may_begin.then_some(Delegation {
             id: entry.index,
-            lifetime_ns: within.map_or(lifetime_ns, |_| lifetime_ns.min(DELEGATION_LIFETIME_NS)),
+            // A client with a scoped certificate may not keep other clients waiting for longer than the default.
+            lifetime_ns: if within.is_some() { lifetime_ns.min(DELEGATION_LIFETIME_NS) } else { lifetime_ns },
             within,
             shares: 0,
             quotas: Vec::new(),
@@ -93,61 +107,95 @@ impl State {
         })
     }
 
-    /// About how large the variable parts of an inode are. `None`: this session cannot have it.
+    /// About how many bytes the extents, locks and extended attributes of an inode take in the response. `None` if this
+    /// session cannot borrow the inode.
     fn bytes_to_lend(&self, session: SessionId, ino: Ino) -> Option<usize> {
         let inode = self.inodes.get(&ino)?;
         let has_holes = inode.allocated() != inode.size();
-        let extents =
-            if has_holes { self.extents_of(ino).take(EXTENTS_MAX).count() } else { (inode.size() >> 31) as usize };
-        let is_free = ino != Ino::ROOT
-            && self.delegations.holder(ino).is_none()
-            && self.locks.held(ino).all(|lock| lock.session == session)
-            && self.locks.waiting(ino).next().is_none()
-            && (inode.is_linked() || self.holds.contains(&(session, ino)))
-            && (inode.is_directory() || inode.nlink <= NAMES_MAX)
-            // The shadow knows no versions.
-            && inode.replace_if().is_none()
-            && extents < EXTENTS_MAX
-            && !self.changes_with_a_session(ino, inode);
+        let extents = if has_holes {
+            self.extents_of(ino).take(EXTENTS_MAX).count()
+        } else {
+            // Such a file is sent as a few large ranges instead of its extents. One range is counted for each 2 GiB.
+            (inode.size() >> 31) as usize
+        };
+        if extents >= EXTENTS_MAX || !self.is_free_to_lend(session, ino, inode) {
+            return None;
+        }
+
         let items = extents.saturating_add(self.locks.held(ino).count());
-        is_free.then_some(items.saturating_mul(ITEM_BYTES).saturating_add(inode.xattr_bytes as usize))
+        Some(items.saturating_mul(ITEM_BYTES).saturating_add(inode.xattr_bytes as usize))
     }
 
-    /// The end of a session cannot wait for a recall. Searches the shorter one of two lists.
+    /// Whether only this session would change the inode, and its shadow could predict the results.
+    fn is_free_to_lend(&self, session: SessionId, ino: Ino, inode: &Inode) -> bool {
+        if ino == Ino::ROOT || self.delegations.holder(ino).is_some() {
+            return false;
+        }
+        let has_foreign_lock = self.locks.held(ino).any(|lock| lock.session != session);
+        let has_waiters = self.locks.waiting(ino).next().is_some();
+        let is_foreign_orphan = !inode.is_linked() && !self.holds.contains(&(session, ino));
+        if has_foreign_lock || has_waiters || is_foreign_orphan {
+            return false;
+        }
+        let has_many_names = !inode.is_directory() && inode.nlink > NAMES_MAX;
+        // The shadow knows no versions, so it could not check the precondition of a rename.
+        let has_precondition = inode.replace_if().is_some();
+        !has_many_names && !has_precondition && !self.changes_with_a_session(ino, inode)
+    }
+
+    /// Whether the end of some session would change the inode, because the inode or one of its entries is ephemeral.
+    /// Such an inode is not lent, because the end of a session cannot wait for a recall.
     fn changes_with_a_session(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
-        let is_ephemeral = |ino| self.inodes.get(&ino).is_some_and(|inode| inode.ephemeral().is_some());
-        let is_inside = |file| self.derived.links_from(file, ino).next().is_some_and(|(parent, _)| parent == ino);
+        let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());
+        let is_entry = |file| self.derived.links_from(file, ino).next().is_some_and(|(parent, _)| parent == ino);
+        // Search the shorter list: the entries of the directory, or all ephemeral inodes.
         if inode.entries() < ephemerals.len() as u64 {
             is_ephemeral(ino) || self.entries_of(ino).any(|(_, dentry)| is_ephemeral(dentry.ino))
         } else {
-            ephemerals.iter().any(|(_, file)| *file == ino || is_inside(*file))
+            ephemerals.iter().any(|(_, file)| *file == ino || is_entry(*file))
         }
     }
 
-    /// Add an inode to a delegation, if its place allows that.
+    /// Add an inode to a delegation, with a share in each directory above the inode and a reserve in each quota there.
+    /// Does nothing if the place of the inode in the tree does not allow that.
     fn lend(&mut self, session: SessionId, delegation: &mut Delegation, ino: Ino) {
-        let (above, names) = (self.derived.directories_above(ino), self.derived.links_from(ino, Ino(0)).count() as u64);
-        let all = || above.keys().copied().chain([ino]);
-        let new: Vec<Ino> = all().filter(|at| !self.delegations.shares.contains(&(*at, session))).collect();
-        let quotas: Vec<Ino> = new.iter().copied().filter(|at| self.quotas.contains(at)).collect();
-        let shares = new.len().saturating_add(delegation.shares as usize);
-        let fits = shares <= DELEGATED_INODES_MAX
-            && delegation.within.is_none_or(|root| above.get(&root) == Some(&names))
-            // A write counts at each name.
-            && (names <= 1 || !all().any(|at| self.quotas.contains(&at)))
-            && quotas.len().saturating_add(delegation.quotas.len()) <= QUOTAS_MAX
-            && quotas.iter().all(|at| self.allows(*at, RESERVE, Total::ZERO));
-        if fits {
-            new.into_iter().for_each(|at| _ = self.delegations.shares.insert((at, session), Share::Above));
-            self.delegations.shares.insert((ino, session), Share::Held);
-            delegation.shares = shares as u32;
-            delegation.quotas.extend(quotas);
+        let above = self.derived.directories_above(ino);
+        let names = self.derived.all_links(ino).count() as u64;
+        let at_and_above = || above.keys().copied().chain([ino]);
+
+        // A scoped certificate must cover all names of the inode.
+        let is_in_scope = delegation.within.is_none_or(|root| above.get(&root) == Some(&names));
+        // Quotas count a write at each name of its file, so writes to a file with several names could exceed the
+        // reserve.
+        let counts_repeatedly = names > 1 && at_and_above().any(|at| self.quotas.contains(&at));
+        if !is_in_scope || counts_repeatedly {
+            return;
         }
+
+        let new_shares: Vec<Ino> =
+            at_and_above().filter(|at| !self.delegations.shares.contains(&(*at, session))).collect();
+        let new_quotas: Vec<Ino> = new_shares.iter().copied().filter(|at| self.quotas.contains(at)).collect();
+        let share_count = new_shares.len().saturating_add(delegation.shares as usize);
+        let quota_count = new_quotas.len().saturating_add(delegation.quotas.len());
+        if share_count > DELEGATED_INODES_MAX || quota_count > QUOTAS_MAX {
+            return;
+        }
+        if !new_quotas.iter().all(|at| self.quota_allows(*at, RESERVE, Total::ZERO)) {
+            return;
+        }
+
+        for at in new_shares {
+            self.delegations.shares.insert((at, session), Share::Above);
+        }
+        self.delegations.shares.insert((ino, session), Share::Held);
+        delegation.shares = share_count as u32;
+        delegation.quotas.extend(new_quotas);
     }
 
     /// What all delegations have reserved of the quota of this directory.
     pub(super) fn reserved(&self, directory: Ino) -> Total {
-        RESERVE.times(self.delegations.active.iter().filter(|(_, it)| it.quotas.contains(&directory)).count() as u64)
+        let reserving = self.delegations.active.iter().filter(|(_, delegation)| delegation.quotas.contains(&directory));
+        RESERVE.times(reserving.count() as u64)
     }
 }

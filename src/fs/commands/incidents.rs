@@ -1,11 +1,15 @@
-//! The record of programs that mounts refuse, or have restarted. It exists only for `keelfs status`.
+//! The record of programs that mounts have fenced or restarted. It exists only for `keelfs status`.
+//!
+//! Each report of a mount lists all programs that the mount fences now, so it replaces that part of the mount's earlier
+//! reports. Restarts accumulate, until the record is full.
 
 use crate::state::{Entry, State};
 use crate::{HitProgram, Incident, Outcome, Refusal, Reply, SessionId};
 use keelfs_base::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
 
 impl State {
-    /// Oldest first. It is unknown whether the fenced programs of a silent mount still run, so they are left out.
+    /// All incidents, oldest first. The fenced programs of an overdue mount are left out, because nobody knows whether
+    /// they still run.
     pub fn incidents(&self) -> impl Iterator<Item = &Incident> {
         let all = self.outages.incidents.iter().map(|(_, incident)| incident);
         all.filter(|incident| incident.is_restarted || !self.is_overdue(incident.session))
@@ -17,21 +21,18 @@ impl State {
         fenced: &[HitProgram],
         restarted: &[HitProgram],
     ) -> Outcome {
-        let is_valid = |programs: &[HitProgram]| {
-            programs.len() <= REPORTED_PROGRAMS_MAX
-                && programs.iter().all(|program| program.name.len() <= PROGRAM_NAME_BYTES_MAX)
-        };
-        if !is_valid(fenced) || !is_valid(restarted) {
+        if !is_within_limits(fenced) || !is_within_limits(restarted) {
             return Err(Refusal::Invalid);
         }
-        let (session, time) = (entry.session, entry.clock);
+        let session = entry.session;
         let label = self.sessions.get(&session).ok_or(Refusal::SessionEnded)?.label.to_string();
+
         self.remove_fenced_programs(session);
-        let fenced = fenced.iter().map(|program| (program, false));
-        let restarted = restarted.iter().map(|program| (program, true));
-        for (position, (program, is_restarted)) in (0..=u32::MAX).zip(fenced.chain(restarted)) {
+        for (position, program) in (0..=u32::MAX).zip(fenced.iter().chain(restarted)) {
+            let is_restarted = position as usize >= fenced.len();
             self.make_space_for_incident();
-            let incident = Incident { session, label: label.clone(), time, program: program.clone(), is_restarted };
+            let incident =
+                Incident { session, label: label.clone(), time: entry.clock, program: program.clone(), is_restarted };
             self.outages.incidents.insert((entry.index, position), incident);
         }
         Ok(Reply::Done)
@@ -46,7 +47,7 @@ impl State {
         }
     }
 
-    /// Restarts are removed first, because they need no attention.
+    /// If the record is full, remove its oldest restart, which needs no attention, or else its oldest incident.
     fn make_space_for_incident(&mut self) {
         let incidents = &mut self.outages.incidents;
         if incidents.len() < INCIDENTS_MAX {
@@ -58,4 +59,9 @@ impl State {
             incidents.remove(&oldest);
         }
     }
+}
+
+fn is_within_limits(programs: &[HitProgram]) -> bool {
+    programs.len() <= REPORTED_PROGRAMS_MAX
+        && programs.iter().all(|program| program.name.len() <= PROGRAM_NAME_BYTES_MAX)
 }

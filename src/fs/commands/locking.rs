@@ -1,4 +1,5 @@
-//! Lock commands. Locks are on existing inodes.
+//! The commands on locks. This file checks that the inode may be locked; `state/locks` has the rules for the locks
+//! themselves.
 
 use crate::state::hash::hash_of;
 use crate::state::locks::Locks;
@@ -11,13 +12,13 @@ impl State {
         self.locks.locked_files()
     }
 
-    /// Changes with each lock and each waiting request.
+    /// A hash that changes with each lock and each waiting request.
     #[doc(hidden)]
     pub fn locks_hash(&self) -> u128 {
         self.locks.hash()
     }
 
-    /// The first waiting requests of a session, and their hash.
+    /// The first `count_max` waiting requests of a session, and their hash.
     #[doc(hidden)]
     pub fn lock_waits(&self, session: SessionId, count_max: usize) -> (Vec<LockWait>, u128) {
         let waits: Vec<_> = self.locks.waits_of(session).take(count_max).collect();
@@ -33,7 +34,9 @@ impl State {
     /// Apply `Lock`, `CancelLock` or `ReleaseOwner`. The latter two succeed if the inode no longer exists.
     pub(super) fn apply_lock_command(&mut self, entry: &Entry, command: &Command) -> Outcome {
         match command {
-            Command::Lock { ino, mode: LockMode::Unlock, .. } => _ = self.inode(*ino)?,
+            Command::Lock { ino, mode: LockMode::Unlock, .. } => {
+                self.inode(*ino)?;
+            }
             Command::Lock { ino, .. } => self.check_lockable(*ino)?,
             _ => {}
         }

@@ -1,7 +1,8 @@
 //! The record of delegations that have ended without a return.
 //!
-//! The cluster knows what was borrowed, but not whether changes were queued. A holder that returns reports that, and
-//! its record is removed if there were none.
+//! For example, the session of a mount with write-behind expires during a partition. The cluster knows what the mount
+//! had borrowed, but not whether it had queued changes, so it records a possible loss. When the mount reconnects, it
+//! reports the number of its lost changes. The record is removed if there were none.
 
 use crate::state::{Entry, State};
 use crate::{COURTESY_FORMAT, Ino, Loss, LossCause, Outcome, Refusal, Reply, SessionId};
@@ -17,6 +18,7 @@ impl State {
             self.delegations.abandoned = loss.time;
             return;
         }
+
         let losses = &mut self.delegations.losses;
         let oldest = losses.iter().min_by_key(|(_, loss)| loss.time).map(|(session, _)| *session);
         if losses.len() >= LOSSES_MAX
@@ -29,13 +31,18 @@ impl State {
 
     /// What is recorded if the delegation of this session ends now. `None`: it has none.
     pub(crate) fn loss_of(&self, session: SessionId, cause: LossCause) -> Option<Loss> {
-        self.delegations.active.get(&session)?;
+        if !self.delegations.active.contains(&session) {
+            return None;
+        }
+        // Only the topmost borrowed inodes are listed: those with a name in a directory that is not borrowed.
         let is_held = |directory| self.delegations.holds(session, directory);
-        let is_top = |ino: &Ino| self.derived.parents_from(*ino, Ino(0)).any(|parent| !is_held(parent));
+        let is_top = |ino: &Ino| self.derived.parents(*ino).any(|parent| !is_held(parent));
         let mut tops = self.delegations.held_by(session).filter(is_top);
         let paths = tops.by_ref().take(LOSS_PATHS_MAX).map(|ino| self.short_path(ino)).collect();
+        let more_paths = tops.count() as u32;
+
         let label = self.sessions.get(&session)?.label.to_string();
-        Some(Loss { session, label, time: self.clock, cause, paths, more_paths: tops.count() as u32, changes: None })
+        Some(Loss { session, label, time: self.clock, cause, paths, more_paths, changes: None })
     }
 
     fn short_path(&self, ino: Ino) -> Bytes {
@@ -45,9 +52,11 @@ impl State {
         }
     }
 
+    /// Record how many changes a client had queued in its earlier `session`.
     pub(super) fn report_loss(&mut self, entry: &Entry, session: SessionId, changes: u32) -> Outcome {
         let Some(loss) = self.delegations.losses.get(&session).cloned() else { return Ok(Reply::Done) };
-        // All sessions of a client have one label. A node adds a scoped certificate to it, so that key cannot speak for others.
+        // Only the same client may report, and all sessions of a client have one label. For a scoped certificate, the
+        // node adds that certificate to the label, so such a client cannot speak for others.
         let reporter = self.sessions.get(&entry.session).ok_or(Refusal::SessionEnded)?;
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);

@@ -48,21 +48,26 @@ impl State {
     pub fn set_members(&mut self, index: LogIndex, members: &[u64]) {
         self.skip(index);
         self.note_membership(index, members);
+
         let was_removed = |node: &u64, record: &NodeRecord| record.member && !members.contains(node);
         let removed: Vec<u64> =
             self.nodes.iter().filter(|(node, record)| was_removed(node, record)).map(|(node, _)| *node).collect();
         for node in removed {
             self.nodes.remove(&node);
         }
+
         for node in members {
-            let new = NodeRecord { member: true, start: None, holds: LogIndex(0) };
-            let record = self.nodes.get(node).map_or(new, |known| NodeRecord { member: true, ..known.clone() });
+            let record = match self.nodes.get(node) {
+                Some(known) => NodeRecord { member: true, ..known.clone() },
+                None => NodeRecord { member: true, start: None, holds: LogIndex(0) },
+            };
             self.nodes.insert(*node, record);
             self.next_node = self.next_node.max(node.saturating_add(1));
         }
     }
 
-    /// Check whether this start of a node may take part, according to this state. An unknown node may.
+    /// Check whether this start of a node may take part, according to this state. A node whose id is not allocated yet
+    /// may.
     pub fn check_start(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
         let Some(record) = self.nodes.get(&node) else {
             return if node < self.next_node { Err(RejectionReason::Removed { node }) } else { Ok(()) };
@@ -71,11 +76,12 @@ impl State {
         if start.instance != known.instance {
             return Err(RejectionReason::Wiped { node });
         }
-        if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && start.run != known.run) {
+        let is_other_run = start.run != known.run;
+        if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && is_other_run) {
             return Err(RejectionReason::OldStart { node, found: start.incarnation, known: known.incarnation });
         }
         // If this is the known run itself, its log has grown since `log_end`.
-        if start.run != known.run && start.log_end < record.holds {
+        if is_other_run && start.log_end < record.holds {
             return Err(RejectionReason::OldLog { node, found: start.log_end.0, known: record.holds.0 });
         }
         Ok(())
@@ -102,17 +108,21 @@ impl State {
             NodeCommand::Cover(coverage) => self.record_coverage(entry.index, coverage),
             NodeCommand::Start { node, start } => self.record_start(*node, start),
             NodeCommand::Holds(reports) => {
-                reports.iter().for_each(|report| self.record_durable_log(entry, report));
+                for report in reports {
+                    self.record_durable_log(entry, report);
+                }
                 Ok(Reply::Done)
             }
             NodeCommand::Raise { format } => self.raise_format(entry, *format),
         }
     }
 
-    /// A format that this build does not support is set as well. The node must then stop (see [`State::format`]).
+    /// Raise the format of the state, even to one that this build does not support. The node must then stop (see
+    /// [`State::format`]).
     fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
+        // Earlier moves of directories were not recorded, so the whole tree counts as moved now.
         if self.format < MOVES_FORMAT && format >= MOVES_FORMAT {
-            self.update_inode(Ino::ROOT, |root| root.rare.update(|rare| rare.replace_if = Some(entry.index)));
+            self.update_inode(Ino::ROOT, |root| root.mark_moved(entry.index));
         }
         self.format = self.format.max(format);
         Ok(Reply::Done)
@@ -126,15 +136,15 @@ impl State {
     }
 
     fn record_start(&mut self, node: u64, start: &NodeStart) -> Outcome {
-        let known = self.nodes.get(&node).filter(|record| record.member).cloned();
-        let known = known.ok_or(Refusal::NotPermitted)?;
+        let member = self.nodes.get(&node).filter(|record| record.member);
+        let known = member.cloned().ok_or(Refusal::NotPermitted)?;
         self.check_start(node, start).map_err(|_| Refusal::NotPermitted)?;
         self.nodes.insert(node, NodeRecord { start: Some(*start), ..known });
         Ok(Reply::Done)
     }
 
-    /// Ignores reports of earlier runs, and of entries that are not committed: those at or above the index of this
-    /// entry.
+    /// Record how far the log of a node is durable. Reports of earlier runs are ignored. So are reports that reach this
+    /// entry or later ones, because those entries may not be committed.
     fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {
         let Some(record) = self.nodes.get(&report.node) else { return };
         let is_current = record.start.is_some_and(|start| start.run == report.run);

@@ -1,8 +1,12 @@
-//! Makes a restored tree visible, and keeps the inodes that it has in common with the live one.
+//! A merge makes a restored tree visible, and keeps the inodes that the tree has in common with the live one.
 //!
-//! Bind mounts, working directories, watches and open files refer to inodes. So only the [entries that
-//! differ](super::merge_plan) change places. The hidden directory then has what was replaced, beside the copies that were
-//! not needed, and the client deletes it. Watchers get renames into it and out of it.
+//! Bind mounts, working directories, watches and open files refer to inodes, and would not notice a new inode at the
+//! same path. So only the [entries that differ](super::merge_plan) change places between the live tree and the hidden
+//! directory. For example, `/app` is restored, and only `/app/etc/config` differs. Then `/app/etc` stays, and only the
+//! two files named `config` are swapped.
+//!
+//! Afterwards the hidden directory has what was replaced, beside the copies that were not needed, and the client
+//! deletes it. Watchers get renames into the hidden directory and out of it.
 
 use super::merge_plan::{MergePlan, Pair};
 use crate::state::events::Events;
@@ -13,15 +17,23 @@ use crate::state::{Entry, State};
 use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply, UNCHANGED_FORMAT};
 
 impl State {
-    /// `quota`: as in [`RestoreStep::Exchange`](crate::RestoreStep::Exchange).
+    /// Execute a plan. `quota` is the new quota of the top directory; with `None`, the old quota stays.
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, quota: Option<Quota>) -> Outcome {
+        // Move the names in a clone, because quotas may refuse the result.
         let mut merged = self.clone();
         merged.without_totals(|state| {
-            plan.links.iter().for_each(|(file, at)| state.pass_link(entry, *file, at));
-            plan.swaps.iter().for_each(|(pair, name)| state.swap_name(entry, *pair, name));
+            for (file, at) in &plan.links {
+                state.pass_link(entry, *file, at);
+            }
+            for (directories, name) in &plan.swaps {
+                state.swap_name(entry, *directories, name);
+            }
         });
         merged.recount_merged(self, plan);
-        self.check_merged_quotas(&merged, plan, quota.is_none())?;
+        let top_keeps_quota = quota.is_none();
+        self.check_merged_quotas(&merged, plan, top_keeps_quota)?;
+
+        // Give the live directories the attributes of the restored ones.
         if !plan.only_adds {
             for pair in &plan.changed {
                 merged.swap_attributes(entry, self, *pair);
@@ -31,12 +43,13 @@ impl State {
             }
         }
         if !self.derived.temporary_folders.is_empty() {
-            merged.keep_outside_folders(entry, self, plan);
+            merged.end_deadlines_outside_folders(entry, self, plan);
         }
         if let Some(quota) = quota {
             merged.put_quota(plan.top.live, quota.is_limited().then_some(quota));
         }
-        // Otherwise the watchers of the whole tree would get a rescan.
+
+        // Incomplete events would make all watchers rescan the whole tree. Only the restored directory needs a rescan.
         if merged.events.is_incomplete {
             merged.events = Events::default();
             merged.record(EventKind::Rescan, plan.top.live);
@@ -45,7 +58,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The two files are equal, so neither the directory nor any total changes.
+    /// Let the name `at`, a hard link of a restored file, refer to the live file that stays in place of the restored
+    /// one. The two files are equal, so neither the directory nor any total changes.
     fn pass_link(&mut self, entry: &Entry, file: Pair, at: &Location) {
         let Some(dentry) = self.dentry(at.parent, &at.name) else { return };
         self.put_dentry(at.parent, &at.name, Dentry { ino: file.live, ..dentry });
@@ -53,72 +67,96 @@ impl State {
         self.update_metadata(entry, file.restored, |inode| inode.nlink = inode.nlink.saturating_sub(1));
     }
 
+    /// Exchange the entries with this name between the two directories. One of the directories may lack the name.
     fn swap_name(&mut self, entry: &Entry, Pair { live, restored }: Pair, name: &Name) {
-        let [old, new] = [live, restored].map(|directory| self.dentry(directory, name).map(|dentry| dentry.ino));
-        for (moved, from, to) in [(old, live, restored), (new, restored, live)] {
-            let Some(ino) = moved else {
-                self.remove_name(entry, to, name);
-                continue;
-            };
-            match self.dentry(to, name) {
-                Some(_) => self.replace_dentry(entry, to, name, ino),
-                None => self.add_name(entry, to, name, ino),
-            }
-            // For increments of backups, as after a rename.
-            self.update_metadata(entry, ino, |inode| {
-                if inode.is_directory() {
-                    inode.rare.update(|rare| rare.replace_if = Some(entry.index));
-                }
-            });
-            if let Some(from) = self.site((from, name)) {
-                self.record_at(EventKind::Rename { from }, (to, name), ino, None);
-            }
-        }
+        let old = self.dentry(live, name).map(|dentry| dentry.ino);
+        let new = self.dentry(restored, name).map(|dentry| dentry.ino);
+        self.move_to_other_tree(entry, old, name, live, restored);
+        self.move_to_other_tree(entry, new, name, restored, live);
+
         if let Some(file) = new.filter(|ino| self.file(*ino).is_ok()) {
-            self.record_at(EventKind::Close, (live, name), file, None);
+            self.record_at(EventKind::Close, live, name, file);
         }
     }
 
-    /// What a restored directory has lost, its live one has gained. The top contains both, so its total stays.
+    /// One half of a swap: let `name` in the directory `to` refer to `moved`, which had that name in `from`. If `from`
+    /// had no such entry, `to` loses the name.
+    fn move_to_other_tree(&mut self, entry: &Entry, moved: Option<Ino>, name: &Name, from: Ino, to: Ino) {
+        let Some(ino) = moved else {
+            self.remove_name(entry, to, name);
+            return;
+        };
+        match self.dentry(to, name) {
+            Some(_) => self.replace_dentry(entry, to, name, ino),
+            None => self.add_name(entry, to, name, ino),
+        }
+        // As after a rename, the next incremental backup must save the inode, and everything below it.
+        self.update_metadata(entry, ino, |inode| {
+            if inode.is_directory() {
+                inode.mark_moved(entry.index);
+            }
+        });
+        if let Some(old_site) = self.event_site(from, name) {
+            self.record_at(EventKind::Rename { from: old_site }, to, name, ino);
+        }
+    }
+
+    /// Update the totals after the swaps, from the bottom up. Each restored directory is counted again. What it has
+    /// lost, its live directory has gained. The live top contains both trees, so its total stays.
     fn recount_merged(&mut self, before: &State, plan: &MergePlan) {
         if !self.has_quotas() {
             return;
         }
         for pair @ Pair { live, restored } in plan.directories.iter().rev().copied() {
-            let rest =
-                self.entries_of(restored).fold(Total::ZERO, |sum, (_, dentry)| sum.plus(self.weight(dentry.ino)));
-            let both = before.derived.total(live).plus(before.derived.total(restored));
+            let weights = self.entries_of(restored).map(|(_, dentry)| self.weight(dentry.ino));
+            let in_restored = weights.fold(Total::ZERO, Total::plus);
+            let in_both = before.derived.total(live).plus(before.derived.total(restored));
             if let Some(totals) = &mut self.derived.totals {
-                totals.set(restored, rest);
+                totals.set(restored, in_restored);
                 if pair != plan.top {
-                    totals.set(live, both.minus(rest));
+                    totals.set(live, in_both.minus(in_restored));
                 }
             }
         }
     }
 
-    /// Check the quotas that stay, as if the hidden directory were deleted.
+    /// Check the quotas that the merge does not replace, as if the hidden directory were deleted. `self` is the state
+    /// before the merge.
     fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_keeps_quota: bool) -> Result<(), Refusal> {
-        let holds = |directory: Ino, hidden: Option<Ino>| {
-            let used = |state: &State| {
-                state.derived.total(directory).minus(hidden.map_or(Total::ZERO, |ino| state.weight(ino)))
-            };
-            self.keeps_quota(directory, used(self), used(merged), used(self))
-        };
-        let mut above = self.derived.upwards(plan.top.live).skip(usize::from(!top_keeps_quota));
-        let mut below = plan.directories.iter().skip(1).filter(|_| plan.only_adds);
-        let all_hold = above.all(|ino| holds(ino, Some(plan.top.restored))) && below.all(|pair| holds(pair.live, None));
-        if all_hold { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+        // The merge replaces the whole total `before` of a directory by the total `after`.
+        let holds = |directory, before, after| self.keeps_quota(directory, before, after, before);
+
+        // The top and the directories above it contain the hidden directory, which does not count.
+        let mut above = self.derived.upwards(plan.top.live).filter(|ino| top_keeps_quota || *ino != plan.top.live);
+        let hidden = plan.top.restored;
+        let hold_above = above.all(|ino| holds(ino, self.total_beside(ino, hidden), merged.total_beside(ino, hidden)));
+        if !hold_above {
+            return Err(Refusal::QuotaExceeded);
+        }
+
+        // The directories below the top get the restored quotas, unless the merge only adds.
+        if plan.only_adds {
+            let mut below = plan.directories.iter().skip(1).map(|pair| pair.live);
+            let hold_below = below.all(|ino| holds(ino, self.derived.total(ino), merged.derived.total(ino)));
+            if !hold_below {
+                return Err(Refusal::QuotaExceeded);
+            }
+        }
+        Ok(())
     }
 
-    /// The replaced entries keep the protection of their old directory until they are deleted.
+    /// Exchange the attributes of the two directories. In this way the replaced entries keep the protection of their
+    /// old directory until they are deleted.
     fn swap_attributes(&mut self, entry: &Entry, before: &State, Pair { live, restored }: Pair) {
         self.exchange_xattrs(live, restored);
-        for (ino, other) in [(live, restored), (restored, live)] {
-            let Ok(other) = before.inode(other) else { continue };
+        for (ino, other_ino) in [(live, restored), (restored, live)] {
+            let Ok(other) = before.inode(other_ino) else { continue };
             self.update_metadata(entry, ino, |inode| {
-                (inode.mode, inode.uid, inode.gid) = (other.mode, other.uid, other.gid);
-                (inode.atime, inode.mtime) = (other.atime, other.mtime);
+                inode.mode = other.mode;
+                inode.uid = other.uid;
+                inode.gid = other.gid;
+                inode.atime = other.atime;
+                inode.mtime = other.mtime;
                 inode.xattr_bytes = other.xattr_bytes;
                 if let InodeKind::Directory { default_ttl_ns, .. } = &mut inode.kind
                     && let InodeKind::Directory { default_ttl_ns: new, .. } = other.kind
@@ -130,33 +168,43 @@ impl State {
         self.record(EventKind::Attributes, live);
     }
 
-    /// End the deadlines of all that the merge has taken out of a folder for temporary files.
-    fn keep_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
+    /// End the deadlines of everything that the merge has taken out of a folder for temporary files.
+    fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
+        // A directory may have stopped being a folder when it got the attributes of its counterpart.
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
             if !self.is_in_one_folder(directory) {
                 self.end_folder_deadline(directory);
             }
-            // The files below have the deadlines that were saved, which may be those of a folder further up.
+            // The files below have the deadlines that the backup saved. These deadlines stay if the files are still in
+            // a folder further up, because they may have come from that folder.
             let is_in_folder = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
-            if before.is_folder(directory) && !self.is_folder(directory) && !is_in_folder {
+            let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
+            if has_stopped_being_folder && !is_in_folder {
                 self.end_folder_deadlines_below(entry, directory);
             }
         }
+
+        // A swapped entry may have arrived in a directory that belongs to no folder.
         for (pair, name) in &plan.swaps {
             for directory in [pair.live, pair.restored] {
-                if let Some(moved) = self.dentry(directory, name).filter(|_| self.folder_of(directory).is_none()) {
+                if let Some(moved) = self.dentry(directory, name)
+                    && self.folder_of(directory).is_none()
+                {
                     self.end_folder_deadlines_in_tree(entry, moved.ino);
                 }
             }
         }
     }
 
-    /// Give the live directory the quota and the lifetime of the restored one.
+    /// Give the live directory the quota, the deadline and the ephemeral session of the restored one.
     fn adopt_limits(&mut self, Pair { live, restored }: Pair) {
         self.put_quota(live, self.quotas.get(&restored).copied());
         let Ok(new) = self.inode(restored).map(|inode| inode.rare.get()) else { return };
         self.update_inode(live, |inode| {
-            inode.rare.update(|rare| (rare.deadline, rare.ephemeral) = (new.deadline, new.ephemeral));
+            inode.rare.update(|rare| {
+                rare.deadline = new.deadline;
+                rare.ephemeral = new.ephemeral;
+            });
         });
     }
 }

@@ -1,7 +1,10 @@
 //! Compares a live tree with the restored one in its hidden directory, for a [merge](super::merge).
 //!
-//! Directories with the same path form a pair. A file stays if its restored copy has the same attributes and shares all
-//! its data, as an unchanged file of a snapshot does. No content is read.
+//! The plan walks both trees together. Directories with the same path form a pair, and both stay where they are. A live
+//! file stays if its restored copy has the same attributes and shares all its data, as an unchanged file of a snapshot
+//! does. All other entries change places. No content is read.
+//!
+//! One log entry executes the whole merge, so the plan counts its work, and fails if there is too much.
 
 use crate::state::State;
 use crate::state::derived::Branch;
@@ -11,7 +14,8 @@ use crate::{Ino, Location, Name, Refusal};
 use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this format on, a file also stays if it is an earlier restore's copy, and was rewritten since.
+/// From this format on, files are compared by their fingerprints. So a live file also stays if an earlier restore has
+/// copied it, and it was defragmented since.
 const FINGERPRINTS_FORMAT: u32 = 13;
 /// The most work of one merge, in the units below. All other changes of the cluster wait for it.
 const WORK_MAX: usize = 16_000_000;
@@ -27,30 +31,40 @@ pub(super) struct Pair {
     pub restored: Ino,
 }
 
+/// A name in both directories of a pair.
+type PairedName = (Pair, Name);
+
+/// What a merge changes.
 pub(crate) struct MergePlan {
+    /// The directory that is restored, and the hidden directory in it.
     pub(super) top: Pair,
+    /// The merge only adds the entries that the live tree lacks.
     pub(super) only_adds: bool,
     /// All pairs of directories, each after the one above it.
     pub(super) directories: Vec<Pair>,
-    /// Those that differ in their attributes or entries.
+    /// The pairs of directories that differ in their attributes or entries, and the top.
     pub(super) changed: BTreeSet<Pair>,
     /// The names whose entries change places. One of the two directories may lack the name.
-    pub(super) swaps: Vec<(Pair, Name)>,
-    /// Names in the hidden tree that pass from a copy to the file that stays.
+    pub(super) swaps: Vec<PairedName>,
+    /// Further hard links of restored files whose live file stays. These names in the hidden tree pass to the live
+    /// file.
     pub(super) links: Vec<(Pair, Location)>,
     work_left: usize,
 }
 
 impl MergePlan {
+    /// What the merge touches.
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
-        let both =
-            |(pair, name): &(Pair, Name)| [pair.live, pair.restored].map(|parent| Object::Name(parent, name.clone()));
+        let swaps = self
+            .swaps
+            .iter()
+            .flat_map(|(pair, name)| [pair.live, pair.restored].map(|parent| Object::Name(parent, name.clone())));
         let links = self.links.iter().flat_map(|(file, at)| {
             let inodes = [file.live, file.restored, at.parent].map(Object::Inode);
             inodes.into_iter().chain([Object::Name(at.parent, at.name.clone())])
         });
-        directories.chain(self.swaps.iter().flat_map(both)).chain(links)
+        directories.chain(swaps).chain(links)
     }
 
     fn spend(&mut self, work: usize) -> Result<(), Refusal> {
@@ -59,7 +73,8 @@ impl MergePlan {
     }
 
     fn change(&mut self, directory: Pair) -> Result<(), Refusal> {
-        if self.changed.insert(directory) { self.spend(CHANGE_WORK) } else { Ok(()) }
+        let is_new = self.changed.insert(directory);
+        if is_new { self.spend(CHANGE_WORK) } else { Ok(()) }
     }
 
     fn swap(&mut self, directory: Pair, name: Name) -> Result<(), Refusal> {
@@ -70,10 +85,12 @@ impl MergePlan {
 }
 
 impl State {
-    /// Refused with `TOO_MUCH_WORK` if the merge does not fit into one entry.
+    /// Plan the merge of the hidden directory `inner`, which is at `name` in `outer`, into `outer`. Refused with
+    /// `TOO_MUCH_WORK` if the merge does not fit into one entry.
     pub(crate) fn plan_merge(
         &self,
-        (outer, name): (Ino, &Name),
+        outer: Ino,
+        name: &Name,
         inner: Ino,
         only_adds: bool,
     ) -> Result<MergePlan, Refusal> {
@@ -89,60 +106,83 @@ impl State {
             links: Vec::new(),
             work_left: WORK_MAX,
         };
-        // The names at which two files meet.
-        let mut files = BTreeMap::<Pair, Vec<(Pair, Name)>>::new();
-        let mut left = vec![top];
-        while let Some(directory) = left.pop() {
-            plan.directories.push(directory);
-            if !only_adds {
-                self.plan_removals(&mut plan, directory)?;
-                if !self.have_same_attributes(&mut plan, directory)? {
-                    plan.change(directory)?;
-                }
-            }
-            for (name, restored) in self.entries_of(directory.restored) {
-                plan.spend(NAME_WORK)?;
-                let pair =
-                    self.dentry(directory.live, &name).map(|live| Pair { live: live.ino, restored: restored.ino });
-                match pair {
-                    None => plan.swap(directory, name)?,
-                    Some(pair) if self.directory(pair.live).and(self.directory(pair.restored)).is_ok() => {
-                        left.push(pair)
-                    }
-                    Some(_) if only_adds => {}
-                    Some(pair) => files.entry(pair).or_default().push((directory, name)),
-                }
-            }
-        }
-        let hidden = Branch::new(&self.derived, inner);
-        // The result must have exactly the hard links of the restored tree. So one file stands for one other.
-        let mut matched = BTreeSet::new();
-        for (pair, names) in files {
-            let is_free = !matched.contains(&pair.live) && !matched.contains(&pair.restored);
-            if is_free && self.may_stay(&mut plan, pair)? && self.plan_links(&mut plan, pair, &names, &hidden)? {
-                matched.extend([pair.live, pair.restored]);
-            } else {
-                names.into_iter().try_for_each(|(directory, name)| plan.swap(directory, name))?;
-            }
-        }
+        let files = self.plan_directories(&mut plan)?;
+        self.plan_files(&mut plan, files)?;
         Ok(plan)
     }
 
-    /// Let a file that stays take the other names of its copy. `false`: it cannot.
+    /// Walk both trees, and plan everything that concerns directories, or names in only one tree. Returns the remaining
+    /// pairs of inodes, which are not both directories, each with the names at which the two inodes meet.
+    fn plan_directories(&self, plan: &mut MergePlan) -> Result<BTreeMap<Pair, Vec<PairedName>>, Refusal> {
+        let mut files = BTreeMap::<Pair, Vec<PairedName>>::new();
+        let mut unvisited = vec![plan.top];
+        while let Some(directory) = unvisited.pop() {
+            plan.directories.push(directory);
+            if !plan.only_adds {
+                self.plan_removals(plan, directory)?;
+                let is_unchanged = self.have_same_attributes(plan, directory)?;
+                if !is_unchanged {
+                    plan.change(directory)?;
+                }
+            }
+
+            for (name, restored) in self.entries_of(directory.restored) {
+                plan.spend(NAME_WORK)?;
+                let Some(live) = self.dentry(directory.live, &name) else {
+                    plan.swap(directory, name)?;
+                    continue;
+                };
+                let pair = Pair { live: live.ino, restored: restored.ino };
+                if self.directory(pair.live).is_ok() && self.directory(pair.restored).is_ok() {
+                    unvisited.push(pair);
+                } else if !plan.only_adds {
+                    files.entry(pair).or_default().push((directory, name));
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// Decide for each pair of files whether the live file stays, or the two change places at all their common names.
+    fn plan_files(&self, plan: &mut MergePlan, files: BTreeMap<Pair, Vec<PairedName>>) -> Result<(), Refusal> {
+        let hidden = Branch::new(&self.derived, plan.top.restored);
+        // The result must have exactly the hard links of the restored tree. So each file is matched with at most one
+        // other.
+        let mut matched = BTreeSet::new();
+        for (pair, names) in files {
+            let is_unmatched = !matched.contains(&pair.live) && !matched.contains(&pair.restored);
+            let may_stay = is_unmatched && self.may_stay(plan, pair)?;
+            let stays = may_stay && self.plan_links(plan, pair, &names, &hidden)?;
+            if stays {
+                matched.extend([pair.live, pair.restored]);
+            } else {
+                for (directory, name) in names {
+                    plan.swap(directory, name)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Plan that a live file takes over the names that only its restored copy has. `common` are the names of both
+    /// files. Returns `false` if the live file would get too many names, or if a name of the copy is outside the hidden
+    /// tree.
     fn plan_links(
         &self,
         plan: &mut MergePlan,
         file: Pair,
-        common: &[(Pair, Name)],
+        common: &[PairedName],
         hidden: &Branch,
     ) -> Result<bool, Refusal> {
-        let names = self.inode(file.restored)?.nlink as usize;
-        if names == common.len() {
+        let name_count = self.inode(file.restored)?.nlink as usize;
+        if name_count == common.len() {
             return Ok(true);
         }
-        plan.spend(names.saturating_mul(CHANGE_WORK))?;
-        let common: BTreeSet<_> = common.iter().map(|(directory, name)| (directory.restored, name.clone())).collect();
-        let others: Vec<_> = self.links_of(file.restored).filter(|link| !common.contains(link)).collect();
+        plan.spend(name_count.saturating_mul(CHANGE_WORK))?;
+
+        let common_links: BTreeSet<_> =
+            common.iter().map(|(directory, name)| (directory.restored, name.clone())).collect();
+        let others: Vec<_> = self.links_of(file.restored).filter(|link| !common_links.contains(link)).collect();
         let has_room = others.len() <= LINKS_MAX.saturating_sub(self.inode(file.live)?.nlink) as usize;
         let can_take = has_room && others.iter().all(|(parent, _)| hidden.contains(*parent));
         if can_take {
@@ -151,6 +191,7 @@ impl State {
         Ok(can_take)
     }
 
+    /// Plan to move away the entries that only the live directory has, except the hidden directory itself.
     fn plan_removals(&self, plan: &mut MergePlan, directory: Pair) -> Result<(), Refusal> {
         for (name, live) in self.entries_of(directory.live) {
             plan.spend(NAME_WORK)?;
@@ -161,18 +202,29 @@ impl State {
         Ok(())
     }
 
+    /// Whether the live file equals its restored copy, and so need not be replaced.
     fn may_stay(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
-        // `keelfs lock` ends its command when its file is replaced. That command relies on the files beside it.
+        // A command that runs under `keelfs lock` relies on the files beside the lock file, which the restore may
+        // change. So the lock file is always replaced, which makes `keelfs lock` end its command.
         let guards_a_command = self.locks.held(file.live).any(|lock| self.lifetimes.contains(&lock.session));
-        if guards_a_command || !self.have_same_attributes(plan, file)? {
+        if guards_a_command {
             return Ok(false);
         }
+        let has_same_attributes = self.have_same_attributes(plan, file)?;
+        if !has_same_attributes {
+            return Ok(false);
+        }
+
         if self.format >= FINGERPRINTS_FORMAT {
-            self.extents_of(file.live).try_for_each(|_| plan.spend(1))?;
-            self.extents_of(file.restored).try_for_each(|_| plan.spend(1))?;
+            for _ in self.extents_of(file.live).chain(self.extents_of(file.restored)) {
+                plan.spend(1)?;
+            }
             return Ok(self.data_fingerprint(file.live) == self.data_fingerprint(file.restored));
         }
-        // A snapshot in which the file has its current version may have it from before a rewrite.
+
+        // Older formats compare extents. The live file may have been defragmented since the snapshot from which the
+        // copy was made. So its extents are taken from the newest tree in which it has its current version, and the
+        // copy's correction.
         let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);
         let correction = self.corrections.get(&file.restored);
         let mut unchanged = self.trees().take_while(|tree| version(tree) == version(self));
@@ -181,12 +233,15 @@ impl State {
     }
 
     fn have_same_attributes(&self, plan: &mut MergePlan, Pair { live, restored }: Pair) -> Result<bool, Refusal> {
-        Ok(restorable(self.inode(live)?) == restorable(self.inode(restored)?)
-            && self.quotas.get(&live) == self.quotas.get(&restored)
-            && are_equal(plan, self.xattrs_of(live), self.xattrs_of(restored))?)
+        let has_same_fields = restorable(self.inode(live)?) == restorable(self.inode(restored)?);
+        if !has_same_fields || self.quotas.get(&live) != self.quotas.get(&restored) {
+            return Ok(false);
+        }
+        are_equal(plan, self.xattrs_of(live), self.xattrs_of(restored))
     }
 }
 
+/// Compare two lists, and count each comparison of items as work of the plan.
 fn are_equal<T: PartialEq>(
     plan: &mut MergePlan,
     mut one: impl Iterator<Item = T>,
@@ -201,7 +256,7 @@ fn are_equal<T: PartialEq>(
     Ok(one.next().is_none())
 }
 
-/// All of an inode that a restore sets.
+/// The fields of an inode that a restore sets, for comparison.
 fn restorable(inode: &Inode) -> impl PartialEq {
     let kind = match inode.kind {
         InodeKind::Directory { default_ttl_ns, .. } => {

@@ -1,4 +1,15 @@
-//! How commands change the state. [`apply`] executes each request once, and calls the file for its command.
+//! How commands change the state.
+//!
+//! [`apply`] executes each request once, and calls the file for its command. For example, `Unlink` goes to [`names`],
+//! which removes the dentry. If that was the last name, [`orphans`] decides when the inode is deleted. Each file adds
+//! methods to `State`.
+//!
+//! Every command follows two rules:
+//!
+//! * It checks everything before its first change, or works on a clone of the state. So a refused command leaves the
+//!   tree unchanged.
+//! * Its result never changes for a released format, because nodes with different builds must stay equal. A new rule
+//!   therefore applies only from a new format on.
 
 pub mod acl;
 pub mod apply;

@@ -14,9 +14,9 @@
 //! * A removal that expects an inode is refused as `Raced` if the name refers to another inode.
 //! * A replaced name keeps its cookie (its position in listings), so a concurrent listing shows the name exactly once.
 
+use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::state::records::Dentry;
-use crate::state::expiry_setting::ExpirySetting;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal, Reply};
@@ -27,15 +27,26 @@ use keelfs_base::limits::{PATH_BYTES_MAX, SYMLINK_BYTES_MAX};
 /// Permission bits of every symlink.
 const SYMLINK_MODE: u32 = 0o777;
 
+/// The permissions that a command requests for a new inode.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestedMode {
+    pub mode: u32,
+    /// Applies only if the directory has no default access control list.
+    pub umask: u32,
+}
+
+impl RequestedMode {
+    pub(super) const NO_PERMISSIONS: RequestedMode = RequestedMode { mode: 0, umask: 0 };
+}
+
 impl State {
-    /// `permissions`: mode and umask.
     pub(crate) fn make(
         &mut self,
         entry: &Entry,
         parent: Ino,
         name: &Name,
         node: &NewNode,
-        permissions: (u32, u32),
+        requested: RequestedMode,
     ) -> Outcome {
         let directory = self.linked_directory(parent)?.clone();
         let kind = inode_kind(node)?;
@@ -43,41 +54,45 @@ impl State {
             return Err(Refusal::NameTaken);
         }
         self.check_new_name(parent, Total::file(0))?;
-        let ino = self.create(entry, (parent, &directory), name, kind, permissions);
+
+        let ino = self.create(entry, parent, &directory, name, kind, requested);
         self.attributes_reply(ino)
     }
 
-    /// Create an inode in a directory, under a free name. `permissions`: mode and umask.
+    /// Create an inode under a free name in `parent`, whose inode is `directory`.
     pub(super) fn create(
         &mut self,
         entry: &Entry,
-        (parent, directory): (Ino, &Inode),
+        parent: Ino,
+        directory: &Inode,
         name: &Name,
         kind: InodeKind,
-        permissions: (u32, u32),
+        requested: RequestedMode,
     ) -> Ino {
-        let ino = self.create_unlinked(entry, (parent, directory), kind, permissions);
+        let ino = self.create_unlinked(entry, parent, directory, kind, requested);
         self.expire_with_folder(entry, parent, ino);
         self.add_name(entry, parent, name, ino);
-        self.record_at(EventKind::Create, (parent, name), ino, None);
+        self.record_at(EventKind::Create, parent, name, ino);
         ino
     }
 
-    /// Create an inode that inherits from a directory. Its link count already includes a name, which the caller must
-    /// add.
+    /// Create an inode that inherits from `parent`, whose inode is `directory`. The link count of the new inode already
+    /// includes a name, which the caller must add.
     pub(super) fn create_unlinked(
         &mut self,
         entry: &Entry,
-        (parent, directory): (Ino, &Inode),
+        parent: Ino,
+        directory: &Inode,
         kind: InodeKind,
-        (mode, umask): (u32, u32),
+        requested: RequestedMode,
     ) -> Ino {
-        let inherited = self.inherit(parent, &kind, mode, umask);
+        let inherited = self.inherit(parent, &kind, requested.mode, requested.umask);
         let ino = self.allocate_inode(entry, new_inode(entry, directory, kind, inherited.mode));
         self.put_inherited_acls(ino, &inherited);
         ino
     }
 
+    /// Store a new inode under the next number, or under the number that a queued change has chosen.
     pub(super) fn allocate_inode(&mut self, entry: &Entry, inode: Inode) -> Ino {
         let ino = entry.made.unwrap_or(Ino(self.next_ino));
         self.next_ino = self.next_ino.max(ino.0.saturating_add(1));
@@ -86,41 +101,52 @@ impl State {
     }
 
     /// Create a file without a name, held by the session of this entry.
-    pub(super) fn make_nameless(&mut self, entry: &Entry, parent: Ino, permissions: (u32, u32)) -> Outcome {
+    pub(super) fn make_nameless(&mut self, entry: &Entry, parent: Ino, requested: RequestedMode) -> Outcome {
         let directory = self.linked_directory(parent)?.clone();
-        let ino = self.create_unlinked(entry, (parent, &directory), InodeKind::EMPTY_FILE, permissions);
+        let ino = self.create_unlinked(entry, parent, &directory, InodeKind::EMPTY_FILE, requested);
         self.update_inode(ino, |inode| inode.nlink = 0);
         self.hold_new_orphan(entry.session, ino);
         self.attributes_reply(ino)
     }
 
-    /// `nameless`: also accept an inode without a name.
-    pub(crate) fn link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name), nameless: bool) -> Outcome {
+    /// Give a further name to a file that still has a name.
+    pub(crate) fn link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         let inode = self.inode(ino)?;
-        if !inode.is_linked() && !inode.is_directory() && !nameless {
+        if !inode.is_linked() && !inode.is_directory() {
             return Err(Refusal::NoSuchName);
         }
-        self.check_link(ino, (parent, name), self.links_max())?;
-        self.check_new_name(parent, Total::file(inode.allocated()))?;
-        self.add_link(entry, ino, (parent, name))
+        self.link_nameless(entry, ino, parent, name)
     }
 
-    pub(super) fn check_link(&self, ino: Ino, (parent, name): (Ino, &Name), links_max: u32) -> Result<(), Refusal> {
-        match self.inode(ino)? {
-            inode if inode.is_directory() => return Err(Refusal::NotPermitted),
-            inode if inode.nlink >= links_max => return Err(Refusal::TooManyLinks),
-            _ => self.linked_directory(parent)?,
-        };
-        self.dentry(parent, name).map_or(Ok(()), |_| Err(Refusal::NameTaken))
+    /// As [`State::link`], but the file may be without a name.
+    pub(super) fn link_nameless(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
+        let bytes = self.inode(ino)?.allocated();
+        self.check_link(ino, parent, name, self.links_max())?;
+        self.check_new_name(parent, Total::file(bytes))?;
+        self.add_link(entry, ino, parent, name)
     }
 
-    pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
+    /// Check that an inode can get this name, apart from quotas.
+    pub(super) fn check_link(&self, ino: Ino, parent: Ino, name: &Name, links_max: u32) -> Result<(), Refusal> {
+        let inode = self.inode(ino)?;
+        if inode.is_directory() {
+            return Err(Refusal::NotPermitted);
+        }
+        if inode.nlink >= links_max {
+            return Err(Refusal::TooManyLinks);
+        }
+        self.linked_directory(parent)?;
+        if self.dentry(parent, name).is_some() { Err(Refusal::NameTaken) } else { Ok(()) }
+    }
+
+    /// Give a file this name, after the caller has checked it.
+    pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         self.remove_holders(ino);
         self.before_link(entry, ino, parent);
         self.begin_draft(entry, ino, name);
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
-        self.record_at(EventKind::Create, (parent, name), ino, None);
+        self.record_at(EventKind::Create, parent, name, ino);
         self.attributes_reply(ino)
     }
 
@@ -129,7 +155,7 @@ impl State {
         if inode.is_directory() {
             return Err(Refusal::IsDirectory);
         }
-        self.record_removal((parent, name), ino);
+        self.record_removal(parent, name, ino);
         self.remove_name(entry, parent, name);
         self.drop_link(entry, parent, ino);
         Ok(Reply::Done)
@@ -149,7 +175,7 @@ impl State {
         if inode.entries() > 0 {
             return Err(Refusal::NotEmpty);
         }
-        self.record_removal((parent, name), ino);
+        self.record_removal(parent, name, ino);
         self.remove_name(entry, parent, name);
         self.drop_link(entry, parent, ino);
         Ok(Reply::Done)
@@ -172,7 +198,7 @@ impl State {
 
     // --- changes that cannot fail
 
-    /// Add a free name for an existing inode. The `..` of a subdirectory is a link to its parent.
+    /// Add a free name for an existing inode. The caller updates that inode.
     pub(super) fn add_name(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
         let links = self.dotdot_links(ino);
         let mut cookie = 0;
@@ -188,7 +214,7 @@ impl State {
         self.put_dentry(parent, name, Dentry { ino, cookie });
     }
 
-    /// Remove a name. The caller updates the inode.
+    /// Remove a name. The caller updates the inode that had the name.
     pub(super) fn remove_name(&mut self, entry: &Entry, parent: Ino, name: &Name) {
         let Some(dentry) = self.dentry(parent, name) else { return };
         let links = self.dotdot_links(dentry.ino);
@@ -205,7 +231,8 @@ impl State {
     /// Make an existing name refer to another inode.
     pub(super) fn replace_dentry(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
         let Some(old) = self.dentry(parent, name) else { return };
-        let (removed, added) = (self.dotdot_links(old.ino), self.dotdot_links(ino));
+        let removed = self.dotdot_links(old.ino);
+        let added = self.dotdot_links(ino);
         self.put_dentry(parent, name, Dentry { ino, cookie: old.cookie });
         self.update_inode(parent, |inode| {
             inode.nlink = inode.nlink.saturating_sub(removed).saturating_add(added);
@@ -213,7 +240,7 @@ impl State {
         });
     }
 
-    /// Update an inode after one of its names was removed from `parent`. A directory has only one.
+    /// Update an inode after one of its names was removed from `parent`. A directory has only one name.
     pub(super) fn drop_link(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
@@ -228,25 +255,36 @@ impl State {
     pub(super) fn remove_all_names(&mut self, entry: &Entry, ino: Ino) {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
+
+        // The totals are updated once for all names, which visits each directory above them only once.
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }
-        self.without_totals(|state| links.iter().for_each(|(parent, name)| state.remove_name(entry, *parent, name)));
-        links.iter().for_each(|(parent, _)| self.drop_link(entry, *parent, ino));
+        self.without_totals(|state| {
+            for (parent, name) in &links {
+                state.remove_name(entry, *parent, name);
+            }
+        });
+        for (parent, _) in &links {
+            self.drop_link(entry, *parent, ino);
+        }
     }
 
     /// All names of an inode, with their directories, in the order of the directories' numbers.
     pub(crate) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
-        let links = self.derived.links_from(ino, Ino(0));
-        links.filter_map(|link| self.derived.cookies.get(&link).map(|name| (link.0, name.clone())))
+        self.derived.all_links(ino).filter_map(|(parent, cookie)| {
+            let name = self.derived.cookies.get(&(parent, cookie))?;
+            Some((parent, name.clone()))
+        })
     }
 
-    /// One path of an inode, with a slash before each name. `None`: it has no name, or the path is too long.
+    /// One path of an inode, with a slash before each name. `None` if the inode has no name, or the path is too long.
     pub(crate) fn path_to(&self, mut ino: Ino) -> Option<Vec<u8>> {
-        let (mut names, mut left) = (Vec::new(), PATH_BYTES_MAX);
+        let mut names = Vec::new();
+        let mut bytes_left = PATH_BYTES_MAX;
         while ino != Ino::ROOT {
             let (parent, name) = self.links_of(ino).next()?;
-            left = left.checked_sub(name.as_bytes().len().saturating_add(1))?;
+            bytes_left = bytes_left.checked_sub(name.as_bytes().len().saturating_add(1))?;
             names.push(name);
             ino = parent;
         }
@@ -258,18 +296,19 @@ impl State {
         if ino == Ino::ROOT { Some(ino) } else { self.derived.parent(ino) }
     }
 
+    /// How much a child adds to the link count of its directory: the `..` of a subdirectory is a link to its parent.
     fn dotdot_links(&self, child: Ino) -> u32 {
-        u32::from(self.inodes.get(&child).is_some_and(|inode| inode.is_directory()))
+        u32::from(self.is_directory(child))
     }
 }
 
 /// A new inode that inherits from a directory. Its link count includes one name, which the caller adds.
 pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> Inode {
-    let inherits = directory.mode & SETGID != 0;
+    let inherits_group = directory.mode & SETGID != 0;
     let is_directory = matches!(kind, InodeKind::Directory { .. });
     let mode = match kind {
         InodeKind::Symlink { .. } => SYMLINK_MODE,
-        InodeKind::Directory { .. } if inherits => (mode & MODE_BITS) | SETGID,
+        InodeKind::Directory { .. } if inherits_group => (mode & MODE_BITS) | SETGID,
         _ => mode & MODE_BITS,
     };
     Inode {
@@ -277,7 +316,7 @@ pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
         mode,
         nlink: if is_directory { 2 } else { 1 },
         uid: entry.credentials.uid,
-        gid: if inherits { directory.gid } else { entry.credentials.gid },
+        gid: if inherits_group { directory.gid } else { entry.credentials.gid },
         atime: entry.wall,
         mtime: entry.wall,
         ctime: entry.wall,
@@ -290,6 +329,7 @@ pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
+/// The deadline from a plain `default-ttl` of the directory. [`State::expire_with_folder`] handles the other forms.
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {
         ExpirySetting::Plain(ns) => ExpirySetting::Plain(entry.deadline_after(ns)),

@@ -13,21 +13,28 @@
 use crate::state::State;
 use crate::{Ino, SessionId};
 
-/// From this format on, the session of a lock holds no other orphan than its file.
+/// From this format on, the session of a `keelfs lock` holds no orphan except the file that it has locked.
 const LOCK_SESSIONS_FORMAT: u32 = 8;
 
 impl State {
-    /// At most `limit` orphans with numbers above `after` that this session holds, in order.
+    /// At most `limit` orphans with numbers above `after` that this session holds, in order. Orphans that the session
+    /// has borrowed are left out, because it cannot release them yet.
     pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
-        let held = self.holds_of(session, Ino(after.0.saturating_add(1)));
+        let held = self.holds_from(session, Ino(after.0.saturating_add(1)));
         held.filter(|ino| !self.delegations.holds(session, *ino)).take(limit).collect()
     }
 
-    pub(crate) fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
+    /// The orphans that this session holds, in order.
+    pub(crate) fn holds_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
+        self.holds_from(session, Ino(0))
+    }
+
+    fn holds_from(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
         self.holds.range((session, from)..=(session, Ino(u64::MAX))).map(|((_, ino), ())| *ino)
     }
 
-    /// Called after a name of this inode was removed from `parent`.
+    /// Make the inode an orphan if the name that was just removed from `parent` was its last one. If no session can
+    /// have the inode open, it is deleted at once.
     pub(super) fn orphan_if_unlinked(&mut self, parent: Ino, ino: Ino) {
         if self.inodes.get(&ino).is_none_or(|inode| inode.is_linked()) {
             return;
@@ -43,7 +50,8 @@ impl State {
         self.orphans.insert(ino, u32::try_from(holders.len()).unwrap_or(u32::MAX));
     }
 
-    /// A session that has chosen its lifetime is that of one lock, and opens no other file. It may be dead for an hour.
+    /// Whether a session may have this inode open. A session that has chosen its lifetime belongs to one lock, and
+    /// opens no other file. It must not hold other orphans, because it may outlive its dead client by an hour.
     fn may_use(&self, session: SessionId, ino: Ino) -> bool {
         self.format < LOCK_SESSIONS_FORMAT
             || !self.lifetimes.contains(&session)
@@ -56,7 +64,7 @@ impl State {
         self.orphans.insert(ino, 1);
     }
 
-    /// The inode gets a name and is no longer an orphan.
+    /// Forget all holders of an orphan, because the orphan is about to get a name.
     pub(super) fn remove_holders(&mut self, ino: Ino) {
         if self.orphans.remove(&ino).is_none() {
             return;
@@ -68,30 +76,39 @@ impl State {
         }
     }
 
-    /// The session does not have the inode open. Deletes the inode if no other session holds it.
+    /// Record that the session does not have the orphan open. Deletes the orphan if no other session holds it.
     pub(super) fn release_hold(&mut self, session: SessionId, ino: Ino) {
-        // Queued changes may still use it.
-        if self.delegations.holds(session, ino) || self.holds.remove(&(session, ino)).is_none() {
+        // Queued changes may still use a borrowed inode.
+        if self.delegations.holds(session, ino) {
             return;
         }
-        match self.orphans.get(&ino).copied() {
-            Some(holders) if holders > 1 => drop(self.orphans.insert(ino, holders.saturating_sub(1))),
-            _ => {
-                self.orphans.remove(&ino);
-                self.delete_inode(ino);
-            }
+        let was_holder = self.holds.remove(&(session, ino)).is_some();
+        if !was_holder {
+            return;
+        }
+
+        let holders = self.orphans.get(&ino).copied().unwrap_or(0);
+        if holders > 1 {
+            self.orphans.insert(ino, holders.saturating_sub(1));
+        } else {
+            self.orphans.remove(&ino);
+            self.delete_inode(ino);
         }
     }
 
     pub(super) fn release_all_holds(&mut self, session: SessionId) {
-        let held: Vec<_> = self.holds_of(session, Ino(0)).collect();
-        held.iter().for_each(|ino| self.release_hold(session, *ino));
+        let held: Vec<_> = self.holds_of(session).collect();
+        for ino in held {
+            self.release_hold(session, ino);
+        }
     }
 
     /// Delete the inode and all that belongs to it.
     pub(super) fn delete_inode(&mut self, ino: Ino) {
         let offsets: Vec<_> = self.extents_of(ino).map(|(offset, _)| offset).collect();
-        offsets.iter().for_each(|offset| self.remove_extent(ino, *offset));
+        for offset in offsets {
+            self.remove_extent(ino, offset);
+        }
         self.corrections.remove(&ino);
         self.remove_xattrs(ino);
         self.locks.forget(ino);

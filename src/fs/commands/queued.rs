@@ -1,8 +1,11 @@
-//! The entries of a client that writes behind.
+//! Applying the entries of a client that writes behind.
 //!
-//! Apply executes the next number, confirms a lower one, and refuses a higher one. So the state has a prefix of the
-//! client's changes. A change that fails is a defect of the client: its delegation ends, and it can queue nothing more.
-//! The [record of the loss](super::losses) keeps the reason.
+//! The client numbers its entries, sends several at once, and repeats them after a failure. For example, the queue
+//! expects entry 8. A repeated entry 7 is confirmed without an effect, entry 8 is executed, and an entry 9 that has
+//! overtaken it is refused. So the state always has a prefix of the client's changes.
+//!
+//! Each change has succeeded in the client's shadow, so a change that fails here is a defect of the client. Its
+//! delegation ends, and it can queue nothing more. The [record of the loss](super::losses) keeps the reason.
 
 use super::grants::NAMES_MAX;
 use crate::interface::description::Operand;
@@ -17,9 +20,11 @@ use crate::{
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 
 impl State {
+    /// Execute an entry of a queue if its number is the next one.
     pub(super) fn apply_queued(&mut self, entry: &Entry, Queued { number, step }: &Queued) -> Outcome {
-        let first = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
-        let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(first);
+        // The first entry of a session may have any number.
+        let new_queue = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
+        let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(new_queue);
         let next = queue.next.ok_or(Refusal::BROKEN_QUEUE)?;
         if *number < next {
             return Ok(Reply::Done);
@@ -27,24 +32,16 @@ impl State {
         if *number > next {
             return Err(Refusal::Raced);
         }
+
         queue.next = number.checked_add(1);
         queue.clock = if self.format >= CORRECTED_CLOCK_FORMAT { entry.clock } else { queue.clock.max(entry.clock) };
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
             QueuedStep::Return => self.put_delegation(entry.session, None),
-            QueuedStep::Changes(changes) => {
-                // Without the delegations, quotas have no reserves.
-                let active = std::mem::take(&mut self.delegations.active);
-                let shares_before = self.delegations.shares.len();
-                let applied = self.apply_changes(*entry, changes, &mut queue);
-                self.delegations.active = active;
-                self.account(entry.session, self.delegations.shares.len().saturating_sub(shares_before));
-                if let Err(defect) = applied {
-                    queue.next = None;
-                    self.revoke_delegation(entry.session, LossCause::Refused(defect));
-                }
-            }
+            QueuedStep::Changes(changes) => self.apply_changes(entry, changes, &mut queue),
         }
+
+        // The queue is broken after a failed change, and when its numbers are used up.
         let may_continue = queue.next.is_some();
         self.delegations.queues.insert(entry.session, queue);
         if !may_continue {
@@ -54,14 +51,34 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// Execute the changes of one entry. If a change fails, the queue is broken, and the delegation ends.
+    fn apply_changes(&mut self, entry: &Entry, changes: &[Change], queue: &mut Queue) {
+        // The changes may use the space that delegations have reserved in quotas. So the delegations are set aside
+        // meanwhile.
+        let active = std::mem::take(&mut self.delegations.active);
+        let shares_before = self.delegations.shares.len();
+        let executed = self.execute_changes(*entry, changes, queue);
+        self.delegations.active = active;
+
+        let new_inodes = self.delegations.shares.len().saturating_sub(shares_before);
+        self.update_delegation(entry.session, new_inodes);
+        if let Err(defect) = executed {
+            queue.next = None;
+            self.revoke_delegation(entry.session, LossCause::Refused(defect));
+        }
+    }
+
     /// Execute changes up to the first one that is refused.
-    fn apply_changes(&mut self, mut entry: Entry, changes: &[Change], queue: &mut Queue) -> Result<(), Defect> {
+    fn execute_changes(&mut self, mut entry: Entry, changes: &[Change], queue: &mut Queue) -> Result<(), Defect> {
         if changes.len() > QUEUED_ITEMS_MAX {
             return Err(Defect::TooManyChanges);
         }
-        // Each change takes a nanosecond, also while the wall time is ahead of the clock.
+        // The client chooses the times of its changes, and they may move the wall time up to `latest`. Each change
+        // needs a nanosecond of its own, even while the wall time is already ahead of the clock.
         let latest = queue.clock.after(CLOCK_AHEAD_NS_MAX).max(self.wall.after(QUEUE_CHANGES_MAX as u64));
-        let mut file = None;
+        // The one file that may get the index of this entry as its version.
+        let mut versioned_file = None;
+
         for change in changes {
             let Change { credentials, time, made, command } = change;
             self.check_change(entry.session, change, latest)?;
@@ -69,14 +86,16 @@ impl State {
             if *made != number.map(Ino) {
                 return Err(Defect::Number);
             }
-            if let Some(versioned) = self.versioned(command, *made) {
-                if file.is_some_and(|first| first != versioned) {
+            if let Some(file) = self.versioned(command, *made) {
+                if versioned_file.is_some_and(|first| first != file) {
                     return Err(Defect::SecondFile);
                 }
-                file = Some(versioned);
+                versioned_file = Some(file);
             }
+
             let as_queued = Entry { credentials: *credentials, wall: *time, made: *made, ..entry };
             self.execute(&as_queued, command).map_err(Defect::Failed)?;
+
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
@@ -88,40 +107,45 @@ impl State {
         Ok(())
     }
 
-    /// A change may use only what its session holds, and must change the ctime of that.
+    /// Check that a change uses only inodes that its session holds, and that its time differs from their ctimes.
     ///
-    /// The clock may have been set back since the change was queued, or since the last change of an inode. Neither may
-    /// lose the change, so only older formats demand a time between that ctime and `latest`.
+    /// Older formats also demand that the time is after those ctimes, and not after `latest`. Newer formats do not: the
+    /// clock may have been set back since the change was queued, or since the last change of an inode, and that must
+    /// not lose the change.
     fn check_change(&self, session: SessionId, change: &Change, latest: Timestamp) -> Result<(), Defect> {
         if !self.may_be_queued(&change.command) {
             return Err(Defect::Command);
         }
-        let is_bounded = self.format < CORRECTED_CLOCK_FORMAT;
+        let demands_order = self.format < CORRECTED_CLOCK_FORMAT;
         for ino in self.uses(&change.command) {
             if !self.delegations.holds(session, ino) {
                 return Err(Defect::NotHeld(ino));
             }
             let ctime = self.inode(ino).map_err(Defect::Failed)?.ctime;
-            if change.time == ctime || (is_bounded && change.time < ctime) {
+            if change.time == ctime || (demands_order && change.time < ctime) {
                 return Err(Defect::Time);
             }
         }
-        // After the last second, a ctime could not rise.
-        let is_late = if is_bounded { change.time > latest } else { change.time.seconds == i64::MAX };
+        // A time in the last possible second is refused, because a ctime could not rise from there.
+        let is_late = if demands_order { change.time > latest } else { change.time.seconds == i64::MAX };
         if is_late || change.time.nanos >= NANOS_PER_SECOND {
             return Err(Defect::Time);
         }
         Ok(())
     }
 
-    /// Count the inodes that queued changes have made, and recall the delegations whose reserve they have entered.
-    fn account(&mut self, session: SessionId, made: usize) {
+    /// Update a delegation after its queued changes: count the inodes that they have created, and recall the
+    /// delegations below each quota whose usage has reached the reserves.
+    fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
-        let entered = delegation.quotas.iter().filter(|at| !self.allows(**at, Total::file(1), Total::ZERO));
-        let recalls: Vec<_> = entered.flat_map(|at| self.delegations_below(*at, Cause::Space)).collect();
-        delegation.shares = delegation.shares.saturating_add(made as u32);
+        let nearly_full = delegation.quotas.iter().filter(|at| !self.quota_allows(**at, Total::file(1), Total::ZERO));
+        let recalls: Vec<_> = nearly_full.flat_map(|at| self.delegations_below(*at, Cause::Space)).collect();
+
+        delegation.shares = delegation.shares.saturating_add(new_inodes as u32);
         self.delegations.active.insert(session, delegation);
-        recalls.into_iter().for_each(|blocked| _ = self.recall(blocked));
+        for blocked in recalls {
+            self.recall(blocked);
+        }
     }
 
     /// The inodes that a command reads or changes.
@@ -129,6 +153,7 @@ impl State {
         command.describe().operands.into_iter().flat_map(|operand| self.inodes_of(operand)).collect()
     }
 
+    /// The inodes that an operand stands for in this state.
     pub(super) fn inodes_of(&self, operand: Operand) -> impl Iterator<Item = Ino> + use<'_> {
         let (ino, name) = match operand {
             Operand::Name(parent, name) | Operand::CheckedName(parent, name) => (parent, Some(name)),
@@ -140,14 +165,12 @@ impl State {
             | Operand::Mentioned(ino)
             | Operand::Granted(ino) => (ino, None),
         };
-        let parents = matches!(operand, Operand::WithDirectories(_)).then(|| self.derived.parents_from(ino, Ino(0)));
-        [ino]
-            .into_iter()
-            .chain(name.and_then(|name| Some(self.dentry(ino, name)?.ino)))
-            .chain(parents.into_iter().flatten())
+        let at_name = name.and_then(|name| self.dentry(ino, name)).map(|dentry| dentry.ino);
+        let parents = matches!(operand, Operand::WithDirectories(_)).then(|| self.derived.parents(ino));
+        [ino].into_iter().chain(at_name).chain(parents.into_iter().flatten())
     }
 
-    /// Whether the inodes that a command uses are enough to predict its result.
+    /// Whether a command may be queued in this state: the inodes that it uses must be enough to predict its result.
     pub(crate) fn may_be_queued(&self, command: &Command) -> bool {
         let Some(queueing) = command.queueing() else { return false };
         match queueing.exception {
@@ -155,12 +178,13 @@ impl State {
                 self.dentry(at.parent, &at.name).is_none_or(|moved| self.directory(moved.ino).is_err())
             }
             Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
-            // Only the client itself would suffer, so its shadow checks this.
+            // Only the client itself would suffer from queueing this command, so only its shadow checks the
+            // certificate.
             Some(Exception::ScopedCertificate) | None => true,
         }
     }
 
-    /// The file that may get a new version from a queued command.
+    /// The file that may get a new version from a queued command. `made` is the inode that the command creates.
     pub(crate) fn versioned(&self, command: &Command, made: Option<Ino>) -> Option<Ino> {
         match command.queueing()?.versions {
             Versions::Nothing => None,
@@ -174,8 +198,12 @@ impl State {
         }
     }
 
-    /// Whether a request renews its session. While others wait for a delegation, its holder must make progress. One
-    /// entry may take long on a slow link. A scoped certificate cannot keep others waiting at all.
+    /// Whether a request renews its session. Every request does, unless other clients wait for the session's
+    /// delegation.
+    ///
+    /// Then the holder must make progress: the request must be the next entry of its queue. But one entry may take long
+    /// on a slow link, so other requests also count within [`COURTESY_NS`] of the last entry. A holder with a scoped
+    /// certificate cannot keep others waiting by any request.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
             return true;

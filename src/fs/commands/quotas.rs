@@ -43,67 +43,77 @@ impl State {
         if !self.has_quotas() {
             return Ok(());
         }
-        let mut limited = BTreeMap::<Ino, (Total, Total)>::new();
+        // Sum up the changes for each quota above them.
+        let mut by_quota = BTreeMap::<Ino, TotalChange>::new();
         for change in changes {
             for directory in self.derived.upwards(change.directory).filter(|above| self.quotas.contains(above)) {
-                let (added, removed) = limited.entry(directory).or_default();
-                (*added, *removed) = (added.plus(change.added), removed.plus(change.removed));
+                let none = TotalChange { directory, added: Total::ZERO, removed: Total::ZERO };
+                let sum = by_quota.entry(directory).or_insert(none);
+                sum.added = sum.added.plus(change.added);
+                sum.removed = sum.removed.plus(change.removed);
             }
         }
-        let holds = limited.into_iter().all(|(directory, (added, removed))| self.allows(directory, added, removed));
-        if holds { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+        let all_hold = by_quota.values().all(|sum| self.quota_allows(sum.directory, sum.added, sum.removed));
+        if all_hold { Ok(()) } else { Err(Refusal::QuotaExceeded) }
     }
 
-    /// Whether this change below a directory keeps the directory's own quota.
-    pub(super) fn allows(&self, directory: Ino, added: Total, removed: Total) -> bool {
+    /// Whether the directory's own quota allows this change below the directory.
+    pub(super) fn quota_allows(&self, directory: Ino, added: Total, removed: Total) -> bool {
         self.keeps_quota(directory, self.derived.total(directory), added, removed)
     }
 
-    /// The same for a directory that held `used` before the change.
+    /// As [`State::quota_allows`], for a directory whose total is `used` before the change. The reserves of delegations
+    /// count as used too.
     pub(super) fn keeps_quota(&self, directory: Ino, used: Total, added: Total, removed: Total) -> bool {
-        self.quotas.get(&directory).is_none_or(|quota| {
-            let used = used.plus(self.reserved(directory));
-            fits(quota.bytes, used.bytes, added.bytes, removed.bytes)
-                && fits(quota.files, used.files, added.files, removed.files)
-        })
+        let Some(quota) = self.quotas.get(&directory) else { return true };
+        let taken = used.plus(self.reserved(directory));
+        fits(quota.bytes, taken.bytes, added.bytes, removed.bytes)
+            && fits(quota.files, taken.files, added.files, removed.files)
     }
 
-    /// Check a new name in a directory.
+    /// Check that quotas allow a new name in a directory. `added` is the name with its data.
     pub(super) fn check_new_name(&self, directory: Ino, added: Total) -> Result<(), Refusal> {
         self.check_quotas(&[TotalChange { directory, added, removed: Total::ZERO }])
     }
 
-    /// Check a change of the data of a file: so many bytes take the place of so many others.
+    /// Check that quotas allow `added` bytes of data in a file, in place of `removed` bytes.
     pub(super) fn check_data(&self, ino: Ino, added: u64, removed: u64) -> Result<(), Refusal> {
         if !self.has_quotas() || added <= removed {
             return Ok(());
         }
-        let holds = |(directory, names)| {
+        // The bytes count once for each name of the file below a quota.
+        for (directory, names) in self.derived.directories_above(ino) {
             let total = |bytes| Total { files: 0, bytes }.times(names);
-            self.allows(directory, total(added), total(removed))
-        };
-        if self.derived.directories_above(ino).into_iter().all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+            if !self.quota_allows(directory, total(added), total(removed)) {
+                return Err(Refusal::QuotaExceeded);
+            }
+        }
+        Ok(())
     }
 
-    /// Check a rename: which inode moves from and to which directory, and which one is at the new name.
+    /// Check that quotas allow a rename of `moved` from the directory `from` to the directory `to`. `replaced` is the
+    /// inode at the new name, if any.
     pub(super) fn check_move(
         &self,
         mode: RenameMode,
-        (from, moved): (Ino, Ino),
-        (to, replaced): (Ino, Option<Ino>),
+        from: Ino,
+        to: Ino,
+        moved: Ino,
+        replaced: Option<Ino>,
     ) -> Result<(), Refusal> {
         if !self.has_quotas() {
             return Ok(());
         }
-        let (moved, replaced) = (self.weight(moved), replaced.map_or(Total::ZERO, |ino| self.weight(ino)));
+        let moved_total = self.weight(moved);
+        let replaced_total = replaced.map_or(Total::ZERO, |ino| self.weight(ino));
         let left_behind = match mode {
-            RenameMode::Exchange => replaced,
+            RenameMode::Exchange => replaced_total,
             RenameMode::Whiteout => Total::file(0),
             RenameMode::Replace | RenameMode::NoReplace => Total::ZERO,
         };
         self.check_quotas(&[
-            TotalChange { directory: from, added: left_behind, removed: moved },
-            TotalChange { directory: to, added: moved, removed: replaced },
+            TotalChange { directory: from, added: left_behind, removed: moved_total },
+            TotalChange { directory: to, added: moved_total, removed: replaced_total },
         ])
     }
 
@@ -117,7 +127,7 @@ impl State {
     }
 }
 
-/// Whether a change keeps a limit. One that does not add anything always does.
+/// Whether a change keeps a limit. A change that adds no more than it removes always does.
 fn fits(limit: Option<u64>, used: u64, added: u64, removed: u64) -> bool {
     match (limit, added.checked_sub(removed)) {
         (Some(limit), Some(more)) if more > 0 => used.saturating_add(more) <= limit,

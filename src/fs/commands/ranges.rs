@@ -1,5 +1,8 @@
 //! `fallocate(2)` and `copy_file_range(2)`: operations on ranges of files that move no data.
 //!
+//! A copy gives the target extents that refer to the same bodies as those of the source. `fallocate` removes extents,
+//! or gives them other offsets.
+//!
 //! Space is not reserved. Holes need none, and every later write needs new space in the log anyway. The modes that only
 //! reserve space therefore change at most the size, and `allocated` shows this. They fail if a quota has no space for
 //! the range.
@@ -14,9 +17,17 @@ use keelfs_base::limits::COPY_EXTENTS_MAX;
 
 /// Whether quotas may refuse a copy.
 #[derive(PartialEq)]
-pub(super) enum Quotas {
-    Judge,
-    OnlyCount,
+pub(super) enum QuotaCheck {
+    Enforce,
+    /// Quotas count the copy, but do not refuse it.
+    Skip,
+}
+
+/// An offset in a file.
+#[derive(Clone, Copy)]
+pub(super) struct FilePosition {
+    pub ino: Ino,
+    pub offset: u64,
 }
 
 impl State {
@@ -34,15 +45,16 @@ impl State {
         }
         let end = checked_end(offset, length)?;
         if matches!(mode, AllocateMode::Extend | AllocateMode::KeepSize) {
-            self.check_range(ino, (offset, end), length)?;
+            self.check_range(ino, offset..end, length)?;
         }
+
         match mode {
             AllocateMode::Extend if end > size => self.resize(entry, ino, end),
             AllocateMode::Extend | AllocateMode::KeepSize => self.prepare_write(entry, ino),
             AllocateMode::PunchHole | AllocateMode::ZeroRange { keep_size: true } => {
-                self.zero(entry, ino, (offset, end), size);
+                self.zero(entry, ino, offset, end, size);
             }
-            AllocateMode::ZeroRange { keep_size: false } => self.zero(entry, ino, (offset, end), size.max(end)),
+            AllocateMode::ZeroRange { keep_size: false } => self.zero(entry, ino, offset, end, size.max(end)),
             AllocateMode::Collapse if end >= size => return Err(Refusal::Invalid),
             AllocateMode::Collapse => self.collapse(entry, ino, offset, end),
             AllocateMode::Insert if offset >= size => return Err(Refusal::Invalid),
@@ -54,7 +66,8 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    fn zero(&mut self, entry: &Entry, ino: Ino, (from, to): (u64, u64), size: u64) {
+    /// Turn `from..to` into a hole, and give the file this size.
+    fn zero(&mut self, entry: &Entry, ino: Ino, from: u64, to: u64, size: u64) {
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, from, to);
             size
@@ -84,53 +97,59 @@ impl State {
     pub(super) fn copy_range(
         &mut self,
         entry: &Entry,
-        (from, from_offset): (Ino, u64),
-        (to, to_offset): (Ino, u64),
+        from: FilePosition,
+        to: FilePosition,
         length: u64,
-        quotas: Quotas,
+        quota_check: QuotaCheck,
     ) -> Outcome {
-        let source = self.tree_of(from)?;
-        let available = source.file(from.live())?.size().saturating_sub(from_offset);
-        self.file(to)?;
-        let length = length.min(available);
-        if length == 0 {
+        // The source may be in a snapshot.
+        let source_tree = self.tree_of(from.ino)?;
+        let source = from.ino.live();
+        let available = source_tree.file(source)?.size().saturating_sub(from.offset);
+        self.file(to.ino)?;
+
+        let wanted = length.min(available);
+        if wanted == 0 {
             return Ok(Reply::Copied(0));
         }
-        checked_end(to_offset, length)?;
-        if from == to && from_offset.abs_diff(to_offset) < length {
+        checked_end(to.offset, wanted)?;
+        let overlaps = from.ino == to.ino && from.offset.abs_diff(to.offset) < wanted;
+        if overlaps {
             return Err(Refusal::Invalid);
         }
-        let (shared, length) = source.share(from.live(), from_offset, length);
-        let correction = source.corrections.get(&from.live()).copied();
-        let end = to_offset.saturating_add(length);
-        let bytes = shared.iter().fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
-        if quotas == Quotas::Judge {
-            self.check_range(to, (to_offset, end), bytes)?;
+
+        let (shared, copied) = source_tree.extents_to_share(source, from.offset, wanted);
+        let correction = source_tree.corrections.get(&source).copied();
+        let end = to.offset.saturating_add(copied);
+        let data_bytes = shared.iter().fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
+        if quota_check == QuotaCheck::Enforce {
+            self.check_range(to.ino, to.offset..end, data_bytes)?;
         }
-        if self.file(to)?.allocated() == 0 {
-            self.corrections.set(to, correction);
+
+        // A complete copy must have the fingerprint of its source, so an empty target takes over the source's
+        // correction.
+        if self.file(to.ino)?.allocated() == 0 {
+            self.corrections.set(to.ino, correction);
         }
         self.snapshots.note_shared(shared.len());
-        self.update_content(entry, to, |state, size| {
-            state.punch_hole(to, to_offset, end);
+        self.update_content(entry, to.ino, |state, size| {
+            state.punch_hole(to.ino, to.offset, end);
             for (distance, extent) in shared {
-                state.put_extent(to, to_offset.saturating_add(distance), extent);
+                state.put_extent(to.ino, to.offset.saturating_add(distance), extent);
             }
             size.max(end)
         });
-        Ok(Reply::Copied(length))
+        Ok(Reply::Copied(copied))
     }
 
-    /// The extents of a range with their distance from its start, and the number of bytes that they and the holes
-    /// between them cover.
-    fn share(&self, ino: Ino, offset: u64, length: u64) -> (Vec<(u64, Extent)>, u64) {
-        let end = offset.saturating_add(length);
-        let mut parts =
-            self.extents_within(ino, offset, end).filter_map(|(start, extent)| extent.clip(start, offset, end));
+    /// The first [`COPY_EXTENTS_MAX`] extents in a range of a file, each with its distance from the start of the range.
+    /// Also returns how many bytes of the range are done with these extents, holes included.
+    fn extents_to_share(&self, ino: Ino, offset: u64, length: u64) -> (Vec<(u64, Extent)>, u64) {
+        let mut parts = self.clipped_extents(ino, offset, offset.saturating_add(length));
         let distance = |start: u64| start.saturating_sub(offset);
         let shared: Vec<_> =
             parts.by_ref().take(COPY_EXTENTS_MAX).map(|(start, extent)| (distance(start), extent)).collect();
-        let covered = parts.next().map_or(length, |(start, _)| distance(start));
-        (shared, covered)
+        let done = parts.next().map_or(length, |(start, _)| distance(start));
+        (shared, done)
     }
 }

@@ -5,6 +5,7 @@
 //! it for older content. If two inodes are exchanged, only the one with the lower version gets a new one. No two files
 //! ever have the same version (I18), so the expected version of a `cas` identifies one content, wherever it was moved.
 
+use super::names::RequestedMode;
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::{Entry, State};
 use crate::{EventKind, Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
@@ -14,57 +15,76 @@ pub(crate) const MOVES_FORMAT: u32 = 5;
 /// What overlayfs reads as a deleted name. Its mode is 0.
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
+/// The inodes that the proposer of a rename saw at the two names. `None` skips the comparison.
+#[derive(Clone, Copy)]
+pub(crate) struct SeenInodes {
+    pub moved: Option<Ino>,
+    /// `Some(None)`: the new name was free.
+    pub replaced: Option<Option<Ino>>,
+}
+
+impl SeenInodes {
+    pub(super) const UNCHECKED: SeenInodes = SeenInodes { moved: None, replaced: None };
+}
+
+/// A rename whose names have been looked up.
+#[derive(Clone, Copy)]
+struct Move<'a> {
+    from: &'a Location,
+    to: &'a Location,
+    /// The inode at `from`.
+    moved: Ino,
+    /// The inode at `to`, if any.
+    replaced: Option<Ino>,
+}
+
 impl State {
-    /// `seen`: the inodes that the proposer saw at the two names (moved, replaced). Returns the attributes of the moved
-    /// inode.
+    /// Returns the attributes of the moved inode.
     pub(crate) fn rename(
         &mut self,
         entry: &Entry,
         from: &Location,
         to: &Location,
         mode: RenameMode,
-        seen: (Option<Ino>, Option<Option<Ino>>),
+        seen: SeenInodes,
     ) -> Outcome {
-        let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.0)?;
+        let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.moved)?;
         self.linked_directory(to.parent)?;
         let replaced = self.dentry(to.parent, &to.name).map(|dentry| dentry.ino);
-        if seen.1.is_some_and(|seen| seen != replaced) {
+        if seen.replaced.is_some_and(|expected| expected != replaced) {
             return Err(target_changed(mode, replaced));
         }
         let target = replaced.map(|ino| self.inode(ino)).transpose()?;
         check_target(mode, source, target)?;
+        // As in POSIX, nothing happens if both names refer to the same inode.
         if replaced == Some(moved) {
             return self.attributes_reply(moved);
         }
-        self.check_no_loop(mode, (from, moved), (to, replaced))?;
+
+        let rename = Move { from, to, moved, replaced };
+        self.check_no_loop(mode, rename)?;
         if mode.replaces() && target.is_some_and(|target| target.entries() > 0) {
             return Err(Refusal::NotEmpty);
         }
         check_replace_if(source, target)?;
-        self.check_move(mode, (from.parent, moved), (to.parent, replaced))?;
+        self.check_move(mode, from.parent, to.parent, moved, replaced)?;
         if self.is_draft(&from.name, source) {
             self.end_draft(moved, replaced)?;
         }
-        match replaced {
-            Some(other) if mode == RenameMode::Exchange => self.exchange(entry, (from, moved), (to, other)),
-            _ => {
-                let whiteout_in = match mode {
-                    RenameMode::Whiteout => Some(self.directory(from.parent)?.clone()),
-                    _ => None,
-                };
-                self.relink(entry, (from, moved), (to, replaced), whiteout_in);
+
+        match (mode, replaced) {
+            (RenameMode::Exchange, Some(other)) => self.exchange(entry, rename, other),
+            (RenameMode::Whiteout, _) => {
+                let directory = self.directory(from.parent)?.clone();
+                self.relink(entry, rename, Some(directory));
             }
+            _ => self.relink(entry, rename, None),
         }
         self.attributes_reply(moved)
     }
 
     /// Fails if a directory would be moved below itself, in either direction of an exchange.
-    fn check_no_loop(
-        &self,
-        mode: RenameMode,
-        (from, moved): (&Location, Ino),
-        (to, replaced): (&Location, Option<Ino>),
-    ) -> Result<(), Refusal> {
+    fn check_no_loop(&self, mode: RenameMode, Move { from, to, moved, replaced }: Move) -> Result<(), Refusal> {
         if from.parent == to.parent {
             return Ok(());
         }
@@ -84,21 +104,20 @@ impl State {
         self.derived.upwards(directory).any(|at| at == ancestor)
     }
 
-    fn relink(
-        &mut self,
-        entry: &Entry,
-        (from, moved): (&Location, Ino),
-        (to, replaced): (&Location, Option<Ino>),
-        whiteout_in: Option<Inode>,
-    ) {
-        let (deleted, has_whiteout) = (replaced.filter(|ino| self.has_one_name(*ino)), whiteout_in.is_some());
-        // An editor saves a file by replacing it. That must not make the file temporary.
+    /// Give the moved inode its new name, in place of the replaced inode. If a whiteout is to take the old name,
+    /// `whiteout_in` is the inode of the old directory.
+    fn relink(&mut self, entry: &Entry, Move { from, to, moved, replaced }: Move, whiteout_in: Option<Inode>) {
+        let deleted = replaced.filter(|ino| self.has_one_name(*ino));
+        let has_whiteout = whiteout_in.is_some();
+        // An editor saves a file by replacing it with a new one. In a folder for temporary files, that must not make a
+        // permanent file temporary.
         if replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside())) {
             self.end_folder_deadline(moved);
         }
+
         match whiteout_in {
             Some(directory) => {
-                let ino = self.create_unlinked(entry, (from.parent, &directory), WHITEOUT, (0, 0));
+                let ino = self.create_unlinked(entry, from.parent, &directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
                 self.replace_dentry(entry, from.parent, &from.name, ino);
             }
             None => self.remove_name(entry, from.parent, &from.name),
@@ -111,37 +130,42 @@ impl State {
             None => self.add_name(entry, to.parent, &to.name, moved),
         }
         self.after_move(entry, moved, from.parent, to.parent);
-        let moves = self.format >= MOVES_FORMAT;
-        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, replaced.is_some(), moves));
-        if let Some(from) = self.site((from.parent, &from.name)) {
-            self.record_at(EventKind::Rename { from }, (to.parent, &to.name), moved, deleted);
+        let gets_new_version = replaced.is_some();
+        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, gets_new_version));
+
+        if let Some(old_site) = self.event_site(from.parent, &from.name) {
+            self.record_with_deleted(EventKind::Rename { from: old_site }, to.parent, &to.name, moved, deleted);
         }
-        if has_whiteout && let Some(left) = self.dentry(from.parent, &from.name) {
-            self.record_at(EventKind::Create, (from.parent, &from.name), left.ino, None);
+        if has_whiteout && let Some(whiteout) = self.dentry(from.parent, &from.name) {
+            self.record_at(EventKind::Create, from.parent, &from.name, whiteout.ino);
         }
     }
 
-    fn exchange(&mut self, entry: &Entry, (from, moved): (&Location, Ino), (to, other): (&Location, Ino)) {
+    /// Exchange the moved inode with `other`, the inode at the new name.
+    fn exchange(&mut self, entry: &Entry, Move { from, to, moved, .. }: Move, other: Ino) {
         self.replace_dentry(entry, to.parent, &to.name, moved);
         self.replace_dentry(entry, from.parent, &from.name, other);
         self.after_move(entry, moved, from.parent, to.parent);
         self.after_move(entry, other, to.parent, from.parent);
+
+        // The inode with the lower version gets a new one, so that the version falls at neither name.
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);
-        let moves = self.format >= MOVES_FORMAT;
-        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older, moves));
+        self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older));
         self.update_metadata(entry, other, |inode| {
-            if moves && inode.is_directory() {
-                inode.rare.update(|rare| rare.replace_if = Some(entry.index));
+            if entry.format >= MOVES_FORMAT && inode.is_directory() {
+                inode.mark_moved(entry.index);
             }
             if !moved_is_older {
                 inode.version = entry.index;
             }
         });
-        // What was below a directory is gone if a file has taken its name.
-        let named = [moved, other].into_iter().find(|ino| self.directory(*ino).is_ok());
-        self.record_at(EventKind::Rescan, (from.parent, &from.name), named.unwrap_or(other), None);
-        self.record_at(EventKind::Rescan, (to.parent, &to.name), named.unwrap_or(moved), None);
+
+        // If one of the inodes is a directory, both events name it: below one name a subtree has appeared, and below
+        // the other name a subtree is gone.
+        let directory = [moved, other].into_iter().find(|ino| self.directory(*ino).is_ok());
+        self.record_at(EventKind::Rescan, from.parent, &from.name, directory.unwrap_or(other));
+        self.record_at(EventKind::Rescan, to.parent, &to.name, directory.unwrap_or(moved));
     }
 
     /// `user.keelfs.replace-if`; `None` clears it.
@@ -169,6 +193,7 @@ fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     }
 }
 
+/// Check that the mode and the types of the inodes allow `source` to take the name of `target`.
 fn check_target(mode: RenameMode, source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     match (mode, target) {
         (RenameMode::Exchange, None) => Err(Refusal::NoSuchName),
@@ -184,6 +209,7 @@ fn check_target(mode: RenameMode, source: &Inode, target: Option<&Inode>) -> Res
     }
 }
 
+/// Check the precondition of `source`, if it has one. The expected version 0 means that the new name must be free.
 fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     match (source.replace_if(), target) {
         (None, _) | (Some(LogIndex(0)), None) => Ok(()),
@@ -194,11 +220,15 @@ fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusa
     }
 }
 
-/// Update the moved inode. The precondition applies to one rename only. `moves`: directories know when they were moved.
-fn finish_move(inode: &mut Inode, entry: &Entry, new_version: bool, moves: bool) {
-    let moved = (moves && inode.is_directory()).then_some(entry.index);
-    inode.rare.update(|rare| rare.replace_if = moved);
-    if new_version {
+/// Update the moved inode.
+fn finish_move(inode: &mut Inode, entry: &Entry, gets_new_version: bool) {
+    if entry.format >= MOVES_FORMAT && inode.is_directory() {
+        inode.mark_moved(entry.index);
+    } else {
+        // A precondition applies to one rename only.
+        inode.rare.update(|rare| rare.replace_if = None);
+    }
+    if gets_new_version {
         inode.version = entry.index;
     }
 }

@@ -1,7 +1,11 @@
-//! A rewrite moves data of a file into a new body, and leaves its inode alone.
+//! A rewrite defragments a file: it moves data of the file into a new body, and leaves the inode alone.
 //!
-//! Bodies never change. So wherever the file still refers to the bytes that the leader has read, it may refer to their
-//! copy instead. All other ranges were changed meanwhile, and stay as they are.
+//! The leader reads the data, and proposes a copy of it. Clients may write in between. For example, the leader reads
+//! bytes 0..100, and a write replaces bytes 40..50 before the rewrite is applied. The rewrite then moves only 0..40 and
+//! 50..100.
+//!
+//! That is safe because bodies never change. Wherever the file still refers to the bytes that the leader has read, it
+//! may refer to their copy instead. All other ranges were changed meanwhile, and stay as they are.
 
 use crate::state::hash::hash_of;
 use crate::state::records::Extent;
@@ -11,44 +15,55 @@ use keelfs_base::bugs::{self, Bug};
 
 impl State {
     pub(super) fn rewrite(&mut self, entry: &Entry, Rewrite { ino, extents }: &Rewrite) -> Outcome {
+        // The new extents, each with its offset in the file.
         let mut moved: Vec<(u64, Extent)> = Vec::new();
-        let mut offset = 0_u32;
+        let mut body_offset = 0_u32;
         for copied in extents {
-            let copy = Extent { length: copied.length, index: entry.index, offset };
-            let parts = self.unchanged_ranges(*ino, *copied).filter_map(|(from, to)| copy.clip(copied.start, from, to));
-            parts.for_each(|part| push_or_join(&mut moved, part));
-            offset = offset.saturating_add(copied.length);
+            let copy = Extent { length: copied.length, index: entry.index, offset: body_offset };
+            for (from, to) in self.unchanged_ranges(*ino, *copied) {
+                if let Some((start, part)) = copy.clip(copied.start, from, to) {
+                    push_or_join(&mut moved, start, part);
+                }
+            }
+            body_offset = body_offset.saturating_add(copied.length);
         }
+
         for (start, extent) in moved {
             self.move_range(*ino, start, extent);
         }
         Ok(Reply::Done)
     }
 
+    /// The ranges `from..to` of the file that still refer to the bytes of the extent that the leader has read.
     fn unchanged_ranges(&self, ino: Ino, copied: CopiedExtent) -> impl Iterator<Item = (u64, u64)> + '_ {
         let read = Extent { length: copied.length, index: copied.index, offset: copied.offset };
-        self.extents_within(ino, copied.start, copied.end()).filter_map(move |(start, extent)| {
-            let (from, current) = extent.clip(start, copied.start, copied.end())?;
+        self.clipped_extents(ino, copied.start, copied.end()).filter_map(move |(from, current)| {
             let to = current.end(from);
             let is_unchanged = read.clip(copied.start, from, to) == Some((from, current));
             (is_unchanged || bugs::is_enabled(Bug::RewriteOvertakesWrite)).then_some((from, to))
         })
     }
 
+    /// Put a new extent in place of the old ones, and adjust the correction so that the file keeps its fingerprint.
     fn move_range(&mut self, ino: Ino, start: u64, extent: Extent) {
         let end = extent.end(start);
-        // One more byte on each side, because the extents there may be cut.
-        let around = |state: &State| state.hash_of_extents(ino, start.saturating_sub(1), end.saturating_add(1));
-        let before = around(self);
+        // The hash covers one more byte on each side, because the extents there may be cut.
+        let hash_around = |state: &State| state.hash_of_extents(ino, start.saturating_sub(1), end.saturating_add(1));
+
+        let before = hash_around(self);
         self.punch_hole(ino, start, end);
         self.put_extent(ino, start, extent);
-        let correction = self.correction(ino).wrapping_add(before).wrapping_sub(around(self));
+        let after = hash_around(self);
+
+        let correction = self.correction(ino).wrapping_add(before).wrapping_sub(after);
         self.corrections.insert(ino, correction);
     }
 
-    /// Equal for a file and its copy, also after either was rewritten. Files with other data have other values.
+    /// A hash that is equal for a file and its copy, even after either was rewritten. Files with other data have other
+    /// values.
     ///
-    /// It is the sum of the hashes of the extents. The *correction* of a file is what rewrites have taken from that sum.
+    /// The fingerprint is the sum of the hashes of the extents, plus the *correction* of the file: what rewrites have
+    /// taken from that sum.
     pub(crate) fn data_fingerprint(&self, ino: Ino) -> u128 {
         self.hash_of_extents(ino, 0, u64::MAX).wrapping_add(self.correction(ino))
     }
@@ -62,8 +77,9 @@ impl State {
     }
 }
 
-/// Both extents are in the same body.
-fn push_or_join(extents: &mut Vec<(u64, Extent)>, (start, next): (u64, Extent)) {
+/// Append the extent `next`, which begins at the file offset `start`. It is joined with the last extent if it continues
+/// that extent in both the file and the body. All these extents are in the same body.
+fn push_or_join(extents: &mut Vec<(u64, Extent)>, start: u64, next: Extent) {
     match extents.last_mut() {
         Some((at, last)) if last.end(*at) == start && last.offset.saturating_add(last.length) == next.offset => {
             last.length = last.length.saturating_add(next.length);

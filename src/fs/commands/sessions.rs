@@ -1,8 +1,9 @@
 //! Client sessions.
 //!
 //! Every request renews its session. The time since the last request is measured in cluster time. Only an `EndSession`
-//! of the leader ends an idle session, and apply checks it again: a session whose client has returned in the meantime
-//! continues. When a session ends, its locks, its holds on orphans and its ephemeral files are removed.
+//! of the leader ends a silent session, and apply checks it again. For example, the leader proposes the end of a
+//! session, but a request of the client enters the log first: then the session continues. When a session ends, its
+//! locks, its holds on orphans and its ephemeral files are removed.
 //!
 //! The replies of a mount outlast the expiry of its session. So a call that has waited through an outage still learns
 //! whether it was executed.
@@ -82,6 +83,7 @@ impl State {
         if !SESSION_LIFETIMES_NS.contains(&ns) {
             return Err(Refusal::Invalid);
         }
+        // The session is removed and added again, so that the index of deadlines follows the new lifetime.
         let session = self.remove_session(entry.session).ok_or(Refusal::SessionEnded)?;
         self.lifetimes.insert(entry.session, ns);
         self.put_session(entry.session, session);
@@ -94,11 +96,13 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// End an idle session, as proposed by the leader, unless it has been active since `last_seen`.
+    /// End a silent session, as proposed by the leader, unless it has been active since `last_seen`.
     pub(super) fn expire_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
-        let is_idle = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
-        let Some(session) = self.sessions.get(&id).cloned().filter(is_idle) else { return Ok(Reply::Done) };
-        if self.outages.courtesies.contains(&id) {
+        let is_due = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
+        let Some(session) = self.sessions.get(&id).cloned().filter(is_due) else { return Ok(Reply::Done) };
+
+        let is_mount = self.outages.courtesies.contains(&id);
+        if is_mount {
             self.keep_ended_session(id, session);
         } else {
             self.delete_all_replies(id);
@@ -107,6 +111,7 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// Keep an expired session for the sake of its replies. If too many are kept, the oldest one is forgotten.
     fn keep_ended_session(&mut self, id: SessionId, session: Session) {
         let ended = &mut self.outages.ended;
         ended.insert(id, session);
@@ -121,20 +126,22 @@ impl State {
 
     /// The result of a request that arrives after the expiry of its session, whose replies are kept.
     pub(super) fn outcome_after_end(&self, ended: &Session, request: &Request) -> Outcome {
-        match request.command {
-            // A queue has numbers of its own, and no replies.
-            Command::Queued(_) => Err(Refusal::SessionEnded),
-            _ if request.sequence < ended.first_outstanding => Err(Refusal::SessionEnded),
-            _ if request.command.delivery().ends_with_session => Err(Refusal::SessionEndedBefore),
-            _ => {
-                let kept = self.replies.get(&(request.session, request.sequence));
-                kept.cloned().unwrap_or(Err(Refusal::SessionEndedBefore))
-            }
+        // A queue has numbers of its own, and no replies.
+        let is_queued = matches!(request.command, Command::Queued(_));
+        if is_queued || request.sequence < ended.first_outstanding {
+            return Err(Refusal::SessionEnded);
         }
+        // Even if the request was executed, its effect has ended with the session.
+        if request.command.delivery().ends_with_session {
+            return Err(Refusal::SessionEndedBefore);
+        }
+        let kept = self.replies.get(&(request.session, request.sequence));
+        kept.cloned().unwrap_or(Err(Refusal::SessionEndedBefore))
     }
 
     fn delete_all_replies(&mut self, id: SessionId) {
         self.delete_replies(id, Sequence(u64::MAX));
+        // The range above excludes its end.
         self.replies.remove(&(id, Sequence(u64::MAX)));
     }
 
@@ -144,8 +151,8 @@ impl State {
         self.remove_fenced_programs(id);
         self.revoke_delegation(id, LossCause::SessionEnded);
         self.delegations.queues.remove(&id);
-        // Before the ephemeral files, so that the session does not become a holder of the orphans that their removal
-        // leaves.
+        // The session is removed before its ephemeral files, so that it does not become a holder of the orphans that
+        // their removal leaves.
         self.remove_session(id);
         self.locks.end_session(id);
         self.end_ephemerals(entry, id);
@@ -155,13 +162,14 @@ impl State {
     /// The session ends and expiries that a leader should propose at cluster time `now`. Within each kind, the oldest
     /// first.
     pub fn due(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
-        let idle = self.derived.session_deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
-        let ends = idle.filter_map(|(_, id)| {
+        let overdue = self.derived.session_deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
+        let ends = overdue.filter_map(|(_, id)| {
             Some(Command::EndSession { session: *id, last_seen: self.sessions.get(id)?.last_seen })
         });
         ends.chain(self.due_expiries(now))
     }
 
+    /// The earliest deadline of an inode, if any.
     pub fn next_expiry(&self) -> Option<ClusterTime> {
         self.derived.deadlines.get_min().map(|(deadline, _)| *deadline)
     }
@@ -169,10 +177,7 @@ impl State {
     /// The earliest deadline of an expiry, a session or a schedule, if any.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         let session = self.derived.session_deadlines.get_min().map(|(deadline, _)| *deadline);
-        session
-            .into_iter()
-            .chain(self.next_expiry())
-            .chain(self.snapshots.schedules.iter().map(|(_, schedule)| schedule.next))
-            .min()
+        let schedules = self.snapshots.schedules.iter().map(|(_, schedule)| schedule.next);
+        session.into_iter().chain(self.next_expiry()).chain(schedules).min()
     }
 }

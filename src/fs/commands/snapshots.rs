@@ -1,4 +1,5 @@
-//! Taking and deleting snapshots, and their schedules. No command here visits a tree.
+//! Taking and deleting snapshots, and their schedules. A snapshot is a cheap clone of the state, so no command here
+//! visits a tree.
 //!
 //! When disks, memory or the list of snapshots are full, the oldest scheduled snapshots are deleted early. The newest
 //! snapshot of each schedule stays: it may have the last copy of files that were deleted by mistake.
@@ -67,28 +68,16 @@ impl State {
         if self.has_snapshot(name) {
             return Err(Refusal::NameTaken);
         }
+
         // A refusal must delete no snapshot. So all changes go to a clone, which replaces the original at the end.
-        let mut all = self.snapshots.clone();
-        if let Some(schedule) = schedule {
-            all.rotate(schedule);
-        }
-        let spared = self.spared_snapshots(schedule);
-        match verdict {
-            Verdict::Fits => {}
-            Verdict::FitsWithout(through) => self.delete_early(&mut all, entry, through, &spared, Shortage::Memory),
-            Verdict::Lacks(shortage) => return Err(Refusal::NoSnapshot(shortage)),
-        }
-        if all.all().len() >= SNAPSHOTS_MAX {
-            let oldest = all.records().find(|record| record.is_expendable(&spared)).ok_or(TOO_MANY)?.index;
-            self.delete_early(&mut all, entry, oldest, &spared, Shortage::Count);
-        }
-        let mut numbers = (0..=NUMBER_MASK).map(|more| all.counters.next_number.wrapping_add(more) & NUMBER_MASK);
-        let is_free = |number: &u32| all.records().all(|record| record.number != *number);
-        let number = numbers.find(is_free).ok_or(TOO_MANY)?;
+        let mut snapshots = self.snapshots.clone();
+        self.make_room_for_snapshot(&mut snapshots, entry, schedule, verdict)?;
+        let number = free_number(&snapshots).ok_or(TOO_MANY)?;
         // An inode number in a snapshot consists of the snapshot's number and the live number, so both must fit.
         if self.next_ino > INODE_MASK {
             return Err(TOO_MANY);
         }
+
         let tree = self.tree_to_keep();
         let record = SnapshotRecord {
             name: name.clone(),
@@ -97,35 +86,64 @@ impl State {
             index: entry.index,
             cluster: entry.now,
             clock: entry.clock,
-            shared_extents: all.counters.shared_extents,
+            shared_extents: snapshots.counters.shared_extents,
             hash: tree.tree_hash(),
         };
-        all.counters.next_number = number.wrapping_add(1);
-        all.push(record.clone(), tree.frozen(&record));
-        self.snapshots = all;
+        snapshots.counters.next_number = number.wrapping_add(1);
+        snapshots.push(record.clone(), tree.frozen(&record));
+        self.snapshots = snapshots;
         Ok(())
     }
 
+    /// Delete what must go before another snapshot is taken: the oldest snapshots of its own schedule, those that the
+    /// leader's verdict names, and one more if the list is still full.
+    fn make_room_for_snapshot(
+        &self,
+        snapshots: &mut Snapshots<State>,
+        entry: &Entry,
+        schedule: Option<&Name>,
+        verdict: Verdict,
+    ) -> Result<(), Refusal> {
+        if let Some(schedule) = schedule {
+            snapshots.rotate(schedule);
+        }
+        let spared = self.spared_snapshots(schedule);
+        match verdict {
+            Verdict::Fits => {}
+            Verdict::FitsWithout(through) => self.delete_early(snapshots, entry, through, &spared, Shortage::Memory),
+            Verdict::Lacks(shortage) => return Err(Refusal::NoSnapshot(shortage)),
+        }
+        if snapshots.all().len() >= SNAPSHOTS_MAX {
+            let oldest = snapshots.records().find(|record| record.is_expendable(&spared)).ok_or(TOO_MANY)?.index;
+            self.delete_early(snapshots, entry, oldest, &spared, Shortage::Count);
+        }
+        Ok(())
+    }
+
+    /// The scheduled snapshots that are never deleted early: the newest one of each schedule. `running` is a schedule
+    /// that is about to take a newer snapshot, and is left out.
     pub(crate) fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         if self.format >= SPARED_FORMAT { self.snapshots.newest_of_schedules(running) } else { BTreeSet::new() }
     }
 
+    /// Delete the scheduled snapshots up to the index `through`, except those in `spared`, and record the reason.
     fn delete_early(
         &self,
-        all: &mut Snapshots<State>,
+        snapshots: &mut Snapshots<State>,
         entry: &Entry,
         through: LogIndex,
         spared: &BTreeSet<LogIndex>,
         shortage: Shortage,
     ) {
-        let count = all.all().len();
-        all.give_up(through, spared);
-        if self.format >= SPARED_FORMAT && all.all().len() < count {
-            all.early_deletion = Some(EarlyDeletion { time: entry.clock, shortage });
+        let count_before = snapshots.all().len();
+        snapshots.give_up(through, spared);
+        if self.format >= SPARED_FORMAT && snapshots.all().len() < count_before {
+            snapshots.early_deletion = Some(EarlyDeletion { time: entry.clock, shortage });
         }
     }
 
-    /// Each deleted file is an orphan for some seconds. Nobody could reach its data in a snapshot.
+    /// The tree for a new snapshot: the live tree without its orphans. Each deleted file is an orphan for some seconds,
+    /// and a snapshot would keep its data although nobody could reach it.
     fn tree_to_keep(&self) -> State {
         let mut tree = self.clone();
         if self.format >= NO_ORPHANS_FORMAT {
@@ -141,66 +159,75 @@ impl State {
         if !has_valid_name || !SCHEDULE_INTERVALS_NS.contains(&every_ns) || keep == 0 {
             return Err(Refusal::Invalid);
         }
-        let all = &mut self.snapshots.schedules;
-        let others = all.iter().filter(|(other, _)| *other != name);
+
+        let schedules = &mut self.snapshots.schedules;
+        let others = schedules.iter().filter(|(other, _)| *other != name);
         let kept_by_all = others.fold(keep, |sum, (_, other)| sum.saturating_add(other.keep));
         if kept_by_all as usize > SNAPSHOTS_MAX {
             return Err(TOO_MANY);
         }
+
         // A new schedule is due at once. A change never postpones the next run.
-        let next = all.get(name).map_or(entry.now, |old| old.next.min(entry.deadline_after(every_ns)));
-        let failure = all.get(name).and_then(|old| old.failure);
-        all.insert(name.clone(), Schedule { every_ns, keep, next, failure });
+        let next = schedules.get(name).map_or(entry.now, |old| old.next.min(entry.deadline_after(every_ns)));
+        let failure = schedules.get(name).and_then(|old| old.failure);
+        schedules.insert(name.clone(), Schedule { every_ns, keep, next, failure });
         Ok(())
     }
 
     /// The schedules that a leader should run at this cluster time.
     pub fn due_schedules(&self, now: ClusterTime) -> Vec<Name> {
-        self.snapshots
-            .schedules
-            .iter()
-            .filter(|(_, schedule)| schedule.next <= now)
-            .map(|(name, _)| name.clone())
-            .collect()
+        let due = self.snapshots.schedules.iter().filter(|(_, schedule)| schedule.next <= now);
+        due.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Take the snapshot `name` for a schedule that is due, and set the time of its next run.
     fn run_schedule(&mut self, entry: &Entry, schedule: &Name, name: &Name, verdict: Verdict) -> Result<(), Refusal> {
         // The schedule may have been removed, or have run, since the leader proposed this command.
         let Some(due) = self.snapshots.schedules.get(schedule).cloned() else { return Ok(()) };
         if due.next > entry.now {
             return Ok(());
         }
+
+        // No snapshot is taken if the tree has not changed since the schedule's last one.
         let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
         let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
+
         // A late run does not delay the following ones.
         let late_ns = entry.now.0.saturating_sub(due.next.0).checked_rem(due.every_ns).unwrap_or(0);
         let (pause_ns, failure) = match taken {
             Ok(()) => (due.every_ns.saturating_sub(late_ns), None),
             Err(Refusal::NoSnapshot(shortage)) => (due.every_ns.min(RETRY_NS), Some(shortage)),
-            // It stays due, and gets another name in the next second.
+            // The schedule stays due, and the leader proposes another name in the next second.
             Err(refusal) => return Err(refusal),
         };
-        self.snapshots
-            .schedules
-            .insert(schedule.clone(), Schedule { next: entry.deadline_after(pause_ns), failure, ..due });
+        let next = entry.deadline_after(pause_ns);
+        self.snapshots.schedules.insert(schedule.clone(), Schedule { next, failure, ..due });
         Ok(())
     }
 
-    /// Delete the scheduled snapshots up to this one because the disks are full, and record that in their schedules.
+    /// Delete the scheduled snapshots up to the index `through` because the disks are full, and record that in their
+    /// schedules.
     fn give_up(&mut self, entry: &Entry, through: LogIndex) {
         let spared = self.spared_snapshots(None);
-        let mut all = self.snapshots.clone();
-        self.delete_early(&mut all, entry, through, &spared, Shortage::Disks);
-        for record in self.snapshots.records().filter(|record| record.index <= through) {
-            if let Some(name) = &record.schedule
-                && let Some(schedule) = self.snapshots.schedules.get(name)
-                && record.is_expendable(&spared)
-            {
+        let mut after = self.snapshots.clone();
+        self.delete_early(&mut after, entry, through, &spared, Shortage::Disks);
+
+        let deleted =
+            self.snapshots.records().filter(|record| record.index <= through && record.is_expendable(&spared));
+        for name in deleted.filter_map(|record| record.schedule.as_ref()) {
+            if let Some(schedule) = self.snapshots.schedules.get(name) {
                 let failed = Schedule { failure: Some(Shortage::Disks), ..schedule.clone() };
-                all.schedules.insert(name.clone(), failed);
+                after.schedules.insert(name.clone(), failed);
             }
         }
-        self.snapshots = all;
+        self.snapshots = after;
     }
+}
+
+/// The first number from `next_number` on that no snapshot has. The numbers wrap around after [`NUMBER_MASK`].
+fn free_number(snapshots: &Snapshots<State>) -> Option<u32> {
+    let first = snapshots.counters.next_number;
+    let mut candidates = (0..=NUMBER_MASK).map(|distance| first.wrapping_add(distance) & NUMBER_MASK);
+    candidates.find(|number| snapshots.records().all(|record| record.number != *number))
 }

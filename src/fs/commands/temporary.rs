@@ -1,21 +1,25 @@
 //! Folders for temporary files: directories whose `default-ttl` has the form `1h unchanged` or `1h inside`.
 //!
-//! All that is created below such a folder gets a deadline that [holds only inside](ExpirySetting::Inside). If folders are
-//! nested, an inode belongs to the nearest one. The deadline ends for good when the inode gets a name that does not
-//! belong to its folder, or when the directory stops being such a folder (I23).
+//! In this file, *folder* always means such a directory. Everything that is created below a folder gets a deadline that
+//! [holds only inside](ExpirySetting::Inside) the folder. For example, a program writes `/tmp/upload`, and then renames
+//! the file to `/data/report`. If the program crashes first, the file expires after an hour. After the rename, it is
+//! permanent.
+//!
+//! If folders are nested, an inode belongs to the nearest one. The deadline ends for good when the inode gets a name
+//! that does not belong to its folder, or when the directory stops being a folder (I23).
 //!
 //! In the form `unchanged`, each command of a client that changes an inode also renews its deadline. An expiry does not
 //! renew its directory: otherwise an abandoned tree would stay for one duration per level.
 //!
-//! Decision: these deadlines end in the entry that moves their directory, and are not judged when they are due. So an
-//! inode alone says whether it expires, also to snapshots and backups. Cost: that entry visits all names below the
-//! directory.
+//! Decision: these deadlines end in the entry that moves their directory out of the folder. The alternative is to check
+//! the place of a file when its deadline is due. In this way an inode alone says whether it expires, also to snapshots
+//! and backups. Cost: that entry visits all names below the directory.
 //!
 //! Decision: the end of such a deadline changes neither the ctime nor the change index, so it touches no inode. No
 //! client caches a remaining time, and an incremental backup saves all that is below a [moved](Inode::moved) directory.
 
-use crate::state::inode::{Inode, InodeKind};
 use crate::state::expiry_setting::ExpirySetting;
+use crate::state::inode::{Inode, InodeKind};
 use crate::state::{Entry, State};
 use crate::{ClusterTime, Command, Ino, Outcome, Refusal, Reply};
 use itertools::Itertools;
@@ -41,7 +45,7 @@ impl State {
         self.derived.temporary_folders.contains(&ino)
     }
 
-    /// The folder to which the entries of this directory belong.
+    /// The folder to which the entries of this directory belong: the nearest one at or above the directory.
     pub(crate) fn folder_of(&self, directory: Ino) -> Option<Ino> {
         if self.derived.temporary_folders.is_empty() {
             return None;
@@ -54,36 +58,38 @@ impl State {
         one != other && self.folder_of(one) != self.folder_of(other)
     }
 
-    /// Whether all names of an inode belong to the same folder.
+    /// Whether all names of an inode belong to a folder, and to the same one.
     pub(super) fn is_in_one_folder(&self, ino: Ino) -> bool {
-        let mut folders = self.derived.parents_from(ino, Ino(0)).map(|parent| self.folder_of(parent));
+        let mut folders = self.derived.parents(ino).map(|parent| self.folder_of(parent));
         matches!(folders.all_equal_value(), Ok(Some(_)))
     }
 
+    /// The `default-ttl` of the folder to which the entries of this directory belong.
     fn folder_ttl_ns(&self, directory: Ino) -> ExpirySetting<u64> {
         let folder = self.folder_of(directory).and_then(|folder| self.inodes.get(&folder));
         folder.map_or(ExpirySetting::Unset, Inode::default_ttl_ns)
     }
 
-    /// The inodes whose deadlines a command may renew. A deadline that is set, as from a backup, stays exact.
+    /// The inodes whose deadlines a command may renew. A command that sets a deadline, as a restore does, renews
+    /// nothing, so that the deadline stays exact.
     pub(super) fn renewable_by(&self, command: &Command) -> Vec<Ino> {
         let sets_deadline = matches!(command, Command::SetExpiry { .. } | Command::SetNamelessExpiry { .. });
         if sets_deadline || self.derived.temporary_folders.is_empty() { Vec::new() } else { self.uses(command) }
     }
 
-    /// No change shortens a deadline, even if the folder has a shorter duration by now.
+    /// Renew the deadline of an inode if this entry has changed the inode, and its folder has the form `unchanged`. A
+    /// renewal never shortens the deadline, even if the folder has a shorter duration by now.
     pub(super) fn renew_if_changed(&mut self, entry: &Entry, ino: Ino) {
-        if let Some(inode) = self.inodes.get(&ino).filter(|inode| inode.change == entry.index)
-            && let ExpirySetting::Inside(deadline) = inode.rare.get().deadline
-            && let Some(parent) = self.derived.parent(ino)
-            && let ExpirySetting::Unchanged(ttl_ns) = self.folder_ttl_ns(parent)
-            && !bugs::is_enabled(Bug::ChangedFileExpires)
-        {
+        let Some(inode) = self.inodes.get(&ino).filter(|inode| inode.change == entry.index) else { return };
+        let ExpirySetting::Inside(deadline) = inode.rare.get().deadline else { return };
+        let Some(parent) = self.derived.parent(ino) else { return };
+        let ExpirySetting::Unchanged(ttl_ns) = self.folder_ttl_ns(parent) else { return };
+        if !bugs::is_enabled(Bug::ChangedFileExpires) {
             self.put_deadline(ino, ExpirySetting::Inside(deadline.max(entry.deadline_after(ttl_ns))));
         }
     }
 
-    /// An inode is new in this directory. Unless it has a deadline, it gets that of the folder.
+    /// Give an inode that is new in `parent` the deadline of the folder, unless the inode has a deadline already.
     pub(super) fn expire_with_folder(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
         let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return };
         if self.inodes.get(&ino).is_some_and(|inode| inode.deadline().is_none()) {
@@ -91,19 +97,21 @@ impl State {
         }
     }
 
-    /// An inode is about to get a name in this directory. The first name of a file counts as its creation.
+    /// Update the deadline of a file that is about to get a name in `parent`. The first name of a file counts as its
+    /// creation. A further name ends the deadline if the names would belong to different folders.
     pub(super) fn before_link(&mut self, entry: &Entry, ino: Ino, parent: Ino) {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
             self.end_folder_deadline(ino);
             self.expire_with_folder(entry, parent, ino);
-        } else if inode.expires_inside() && self.derived.parents_from(ino, Ino(0)).any(is_elsewhere) {
+        } else if inode.expires_inside() && self.derived.parents(ino).any(is_elsewhere) {
             self.end_folder_deadline(ino);
         }
     }
 
-    /// An inode has moved from one directory to another.
+    /// End the deadlines at and below an inode if its move from the directory `from` to `to` has taken it out of its
+    /// folder.
     pub(super) fn after_move(&mut self, entry: &Entry, ino: Ino, from: Ino, to: Ino) {
         if self.is_folder_boundary(from, to) && self.folder_of(from).is_some() {
             self.end_folder_deadlines_in_tree(entry, ino);
@@ -117,7 +125,8 @@ impl State {
         }
     }
 
-    /// The same for an inode and all that is below it. A folder takes the deadlines of its files along.
+    /// End the deadlines that an inode and everything below it have from their folder. If the inode is itself a folder,
+    /// the files below it keep their deadlines.
     pub(super) fn end_folder_deadlines_in_tree(&mut self, entry: &Entry, ino: Ino) {
         self.end_folder_deadline(ino);
         if !self.is_folder(ino) && !bugs::is_enabled(Bug::ExpiryFollowsDirectory) {
@@ -125,18 +134,20 @@ impl State {
         }
     }
 
-    /// The same for all that is below a directory, except in the folders there.
+    /// End the deadlines that everything below `top` has from its folder. The files in nested folders keep their
+    /// deadlines.
     pub(super) fn end_folder_deadlines_below(&mut self, entry: &Entry, top: Ino) {
-        let mut left = vec![top];
-        while let Some(directory) = left.pop() {
+        let mut unvisited = vec![top];
+        while let Some(directory) = unvisited.pop() {
             for ino in self.entries_of(directory).map(|(_, dentry)| dentry.ino).collect_vec() {
                 let Some(inode) = self.inodes.get(&ino) else { continue };
                 if inode.is_directory() && !inode.is_temporary_folder() {
-                    left.push(ino);
+                    unvisited.push(ino);
                 }
-                // An incremental backup must also save the file under its names elsewhere.
+                // An incremental backup must also save the file under its names elsewhere, so their directories count
+                // as moved.
                 if inode.expires_inside() && !inode.is_directory() && inode.nlink > 1 {
-                    for parent in self.derived.parents_from(ino, Ino(0)).collect_vec() {
+                    for parent in self.derived.parents(ino).collect_vec() {
                         self.mark_moved(entry, parent);
                     }
                 }
@@ -145,15 +156,15 @@ impl State {
         }
     }
 
-    /// Whether an inode outlives its deadline until it is unlocked.
+    /// Whether this is a temporary file with a lock. Such a file outlives its deadline until it is unlocked.
     pub(super) fn waits_for_unlock(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(Inode::expires_inside)
             && self.locks.held(ino).next().is_some()
             && !bugs::is_enabled(Bug::LockedFileExpires)
     }
 
-    /// Refuse a new lock on a file that its folder has deleted. A program may have opened the file just before. Its lock
-    /// would not exclude those who create the file again.
+    /// Refuse a new lock on a temporary file that has expired. A program may have opened the file just before the
+    /// expiry. Its lock would not exclude the programs that create the file again.
     pub(super) fn check_lockable(&self, ino: Ino) -> Result<(), Refusal> {
         let inode = self.inode(ino)?;
         if inode.expires_inside() && !inode.is_linked() { Err(Refusal::NoSuchInode) } else { Ok(()) }
@@ -164,6 +175,6 @@ impl State {
     }
 
     fn mark_moved(&mut self, entry: &Entry, directory: Ino) {
-        self.update_inode(directory, |inode| inode.rare.update(|rare| rare.replace_if = Some(entry.index)));
+        self.update_inode(directory, |inode| inode.mark_moved(entry.index));
     }
 }

@@ -1,13 +1,18 @@
 //! Transactions: the steps run on a copy of the state, which replaces the state if all of them succeed.
 //!
-//! Contents arrive before, as *pieces*: files without a name that only their session holds. So they have any size,
-//! nobody sees them, and they disappear with their session.
+//! Contents arrive before the transaction, as *pieces*: files without a name that only their session holds. So a
+//! content can have any size, nobody else sees it, and it disappears with its session.
 //!
-//! Versions: no two files may have the same one (I18), but a transaction has only one index. So its other files get
-//! the versions of its pieces, which it deletes. If another client has changed such a file after the pieces were
-//! staged, the file's version would fall. Then the transaction is refused as `Raced`, and its client adds newer pieces.
+//! No two files may have the same version (I18), but a transaction has only one index. So the other changed files get
+//! the versions of the pieces, which the transaction deletes. For example, the entries 50 and 51 stage two pieces, and
+//! the transaction at entry 55 writes two files. One file gets version 55, and the other gets 51.
+//!
+//! A version must never fall. If other clients have changed both files at the entries 52 and 53, version 51 is too old.
+//! Then the transaction is refused as `Raced`, and its client adds newer pieces.
 
+use super::cas::PutTarget;
 use super::names::new_inode;
+use super::rename::SeenInodes;
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::{Entry, State, root};
 use crate::{
@@ -20,8 +25,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
+    /// Create a piece with the body of this entry as its content.
     pub(super) fn stage(&mut self, entry: &Entry, length: u32) -> Outcome {
-        let ino = self.allocate_inode(entry, Inode { nlink: 0, ..new_inode(entry, &root(), InodeKind::EMPTY_FILE, 0) });
+        let no_permissions = 0;
+        let piece = Inode { nlink: 0, ..new_inode(entry, &root(), InodeKind::EMPTY_FILE, no_permissions) };
+        let ino = self.allocate_inode(entry, piece);
         self.hold_new_orphan(entry.session, ino);
         self.replace_content(entry, ino, length);
         self.attributes_reply(ino)
@@ -33,13 +41,17 @@ impl State {
             return Err(Refusal::Invalid);
         }
         let pieces = self.checked_pieces(entry, transaction.pieces())?;
+
+        // The position in an `Aborted` reply counts the checks, and then the steps.
         let mut positions = 0..=u32::MAX;
         for (check, position) in checks.iter().zip(&mut positions) {
-            if let Err(why) = self.holds(check) {
+            if let Err(why) = self.evaluate(check) {
                 return Ok(Reply::Aborted { position, why });
             }
         }
-        let (mut after, mut changed) = (self.clone(), Vec::new());
+
+        let mut after = self.clone();
+        let mut changed = Vec::new();
         for (step, position) in steps.iter().zip(positions) {
             if let Err(why) = after.take_step(entry, step) {
                 if bugs::is_enabled(Bug::TornTransaction) && changed.len() == 1 {
@@ -47,36 +59,50 @@ impl State {
                 }
                 return Ok(Reply::Aborted { position, why });
             }
-            changed.extend(step.target().and_then(|at| after.ino_at(at)));
+            changed.extend(after.target_of(step));
         }
-        let versions = pieces.iter().map(|ino| self.version_of(Some(*ino))).chain([entry.index]).collect();
-        after.assign_versions(entry, self.versions_to_exceed(&after, steps, changed), versions)?;
-        pieces.into_iter().for_each(|ino| after.release_hold(entry.session, ino));
+
+        // Give each changed file a version of its own, and delete the pieces.
+        let available = pieces.iter().map(|piece| self.version_of(*piece)).chain([entry.index]).collect();
+        let floors = self.versions_to_exceed(&after, steps, changed);
+        after.assign_versions(entry, floors, available)?;
+        for piece in pieces {
+            after.release_hold(entry.session, piece);
+        }
         *self = after;
-        let versions = steps.iter().map(|step| self.version_of(step.target().and_then(|at| self.ino_at(at))));
+
+        let versions = steps.iter().map(|step| step.target().map_or(LogIndex(0), |at| self.version_at(at)));
         Ok(Reply::Committed { index: entry.index, versions: versions.collect() })
     }
 
-    /// Checks their number too. A piece has not changed since this session created it, so it never had a name, and its
-    /// content is the session's own: a scoped certificate cannot read other files with it.
+    /// Check that the given inodes are different pieces of this session, and not too many.
+    ///
+    /// A piece must be unchanged since this session created it. Then it has never had a name, and its content is the
+    /// session's own. So a client with a scoped certificate cannot read other files by passing them as pieces.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,
-        mut given: impl Iterator<Item = Ino>,
+        given: impl Iterator<Item = Ino>,
     ) -> Result<BTreeSet<Ino>, Refusal> {
         let is_piece =
             |inode: &Inode| !inode.is_linked() && inode.creator == entry.session && inode.ctime == inode.btime;
         let mut pieces = BTreeSet::new();
-        let are_valid = given.all(|ino| self.file(ino).is_ok_and(is_piece) && pieces.insert(ino));
-        if are_valid && pieces.len() <= TRANSACTION_PIECES_MAX { Ok(pieces) } else { Err(Refusal::Invalid) }
+        for ino in given {
+            let is_new = pieces.insert(ino);
+            if !is_new || !self.file(ino).is_ok_and(is_piece) {
+                return Err(Refusal::Invalid);
+            }
+        }
+        if pieces.len() <= TRANSACTION_PIECES_MAX { Ok(pieces) } else { Err(Refusal::Invalid) }
     }
 
-    fn holds(&self, check: &Check) -> Result<(), Refusal> {
+    /// Fails if the check does not hold.
+    fn evaluate(&self, check: &Check) -> Result<(), Refusal> {
         match check {
-            Check::Version { at, version } => match self.version_of(self.ino_at(at)) {
-                current if current == *version => Ok(()),
-                current => Err(Refusal::VersionMismatch { current }),
-            },
+            Check::Version { at, version } => {
+                let current = self.version_at(at);
+                if current == *version { Ok(()) } else { Err(Refusal::VersionMismatch { current }) }
+            }
             Check::Token { at, token } => {
                 let is_held = self.ino_at(at).is_some_and(|ino| self.locks.is_held(ino, *token));
                 if is_held { Ok(()) } else { Err(Refusal::LockConflict) }
@@ -88,7 +114,7 @@ impl State {
         match step {
             Step::Write { at, pieces, mode, is_ephemeral: false } => self.write_pieces(entry, at, pieces, *mode),
             Step::Write { at, pieces, mode, is_ephemeral: true } => {
-                // The end of the session would remove the other names of an existing file too.
+                // An existing file is not reused, because the end of the session would remove its other names too.
                 if self.ino_at(at).is_some() {
                     self.unlink(entry, at.parent, &at.name, None)?;
                 }
@@ -97,7 +123,7 @@ impl State {
                 self.change_deadline(entry, ino, ExpiryChange::Clear);
                 self.set_ephemeral(entry, ino, true)
             }
-            Step::Rename { from, to } => self.rename(entry, from, to, RenameMode::Replace, (None, None)),
+            Step::Rename { from, to } => self.rename(entry, from, to, RenameMode::Replace, SeenInodes::UNCHECKED),
             Step::Remove { at } => match self.unlink(entry, at.parent, &at.name, None) {
                 Err(Refusal::IsDirectory) => self.remove_directory(entry, at.parent, &at.name, None),
                 removed => removed,
@@ -107,57 +133,72 @@ impl State {
 
     fn write_pieces(&mut self, entry: &Entry, at: &Location, pieces: &[Ino], mode: u32) -> Outcome {
         let length = self.length_of_pieces(pieces);
-        let ino =
-            self.file_to_put(entry, (at.parent, &at.name), Expected::Anything, ExpiryChange::Clear, (mode, length))?;
+        let target = PutTarget {
+            parent: at.parent,
+            name: &at.name,
+            expected: Expected::Anything,
+            expiry: ExpiryChange::Clear,
+            mode,
+        };
+        let ino = self.file_to_put(entry, target, length)?;
         self.replace_with_pieces(entry, ino, pieces);
         self.record(EventKind::Close, ino);
         Ok(Reply::Done)
     }
 
     pub(super) fn length_of_pieces(&self, pieces: &[Ino]) -> u64 {
-        pieces.iter().flat_map(|ino| self.extents_of(*ino)).fold(0, |end, (_, extent)| extent.end(end))
+        let extents = pieces.iter().flat_map(|piece| self.extents_of(*piece));
+        extents.map(|(_, extent)| u64::from(extent.length)).fold(0, u64::saturating_add)
     }
 
+    /// Replace the whole content of a file by the contents of these pieces, one after the other.
     pub(super) fn replace_with_pieces(&mut self, entry: &Entry, ino: Ino, pieces: &[Ino]) {
-        let extents: Vec<_> = pieces.iter().flat_map(|ino| self.extents_of(*ino)).map(|(_, extent)| extent).collect();
+        let extents: Vec<_> =
+            pieces.iter().flat_map(|piece| self.extents_of(*piece)).map(|(_, extent)| extent).collect();
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
-            extents.iter().fold(0, |start, extent| {
-                state.put_extent(ino, start, *extent);
-                extent.end(start)
-            })
+            let mut size = 0;
+            for extent in extents {
+                state.put_extent(ino, size, extent);
+                size = extent.end(size);
+            }
+            size
         });
     }
 
-    /// The inodes that need a new version `after` the steps, each with the one that it must exceed: its own former
-    /// version, and that of the inode whose name it has taken. `changed`: those that were written or renamed.
+    /// The inodes that need a new version, each with its *floor*: the version that the new one must exceed. `self` is
+    /// the state before the steps, and `changed` are the inodes that the steps have written or renamed.
     fn versions_to_exceed(&self, after: &State, steps: &[Step], changed: Vec<Ino>) -> BTreeMap<Ino, LogIndex> {
-        let has_index = |ino: &Ino| after.version_of(Some(*ino)) == after.applied;
-        let own = |ino| (ino, self.version_of(Some(ino)));
-        let mut floors: BTreeMap<_, _> = changed.into_iter().filter(has_index).map(own).collect();
+        // An inode to which a step has given the index of this entry must exceed its own former version.
+        let has_index = |ino: &Ino| after.version_of(*ino) == after.applied;
+        let mut floors: BTreeMap<_, _> =
+            changed.into_iter().filter(has_index).map(|ino| (ino, self.version_of(ino))).collect();
+
+        // An inode that has taken the name of another inode must also exceed the version of that inode.
         for at in steps.iter().filter_map(Step::target) {
             if let (Some(old), Some(new)) = (self.ino_at(at), after.ino_at(at))
                 && old != new
             {
-                let floor = floors.entry(new).or_insert(self.version_of(Some(new)));
-                *floor = self.version_of(Some(old)).max(*floor);
+                let floor = floors.entry(new).or_insert(self.version_of(new));
+                *floor = self.version_of(old).max(*floor);
             }
         }
         floors
     }
 
-    /// The file that must exceed the highest version gets the highest one. Other kinds of inodes can share the index.
+    /// Give each inode a version above its floor. The file with the highest floor gets the highest available version,
+    /// and so on. Inodes that are no regular files need no unique version, and all get the index of this entry.
     fn assign_versions(
         &mut self,
         entry: &Entry,
         floors: BTreeMap<Ino, LogIndex>,
-        mut versions: BTreeSet<LogIndex>,
+        mut available: BTreeSet<LogIndex>,
     ) -> Result<(), Refusal> {
-        let mut floors: Vec<_> = floors.into_iter().collect();
-        floors.sort_by_key(|(_, floor)| Reverse(*floor));
-        for (ino, floor) in floors {
-            let version = if self.file(ino).is_ok() { versions.pop_last() } else { Some(entry.index) };
-            let version = version.filter(|version| *version > floor).ok_or(Refusal::Raced)?;
+        let mut highest_first: Vec<_> = floors.into_iter().collect();
+        highest_first.sort_by_key(|(_, floor)| Reverse(*floor));
+        for (ino, floor) in highest_first {
+            let candidate = if self.file(ino).is_ok() { available.pop_last() } else { Some(entry.index) };
+            let version = candidate.filter(|version| *version > floor).ok_or(Refusal::Raced)?;
             self.update_inode(ino, |inode| inode.version = version);
         }
         self.update_recorded_versions();
@@ -168,8 +209,18 @@ impl State {
         self.dentry(at.parent, &at.name).map(|dentry| dentry.ino)
     }
 
-    /// 0: there is no such inode.
-    fn version_of(&self, ino: Option<Ino>) -> LogIndex {
-        ino.and_then(|ino| self.inodes.get(&ino)).map_or(LogIndex(0), |inode| inode.version)
+    /// The inode at the name that this step writes or renames to.
+    fn target_of(&self, step: &Step) -> Option<Ino> {
+        self.ino_at(step.target()?)
+    }
+
+    /// The version of the inode at a name, or 0 if the name is free.
+    fn version_at(&self, at: &Location) -> LogIndex {
+        self.ino_at(at).map_or(LogIndex(0), |ino| self.version_of(ino))
+    }
+
+    /// The version of an inode, or 0 if the inode does not exist.
+    fn version_of(&self, ino: Ino) -> LogIndex {
+        self.inodes.get(&ino).map_or(LogIndex(0), |inode| inode.version)
     }
 }

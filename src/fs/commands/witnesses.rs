@@ -1,13 +1,15 @@
 //! The records about witnesses: voters that keep a body only until enough data nodes have it.
 //!
-//! The state does not know which members vote, so the leader computes the horizon.
+//! A witness may free all bodies up to a log index, the *horizon*. The horizon rises when the Raft snapshots of enough
+//! data nodes cover an index. The state does not know which members vote, so the leader computes the horizon, and
+//! proposes it as a [`Coverage`].
 
 use crate::state::State;
 use crate::{Coverage, LogIndex, Outcome, Refusal, Reply};
 use std::sync::Arc;
 
 impl State {
-    /// A node gets its kind with its id, and keeps it.
+    /// Whether this node is a witness. That is decided when the node gets its id, and never changes.
     pub fn is_witness(&self, node: u64) -> bool {
         self.witnesses.as_ref().is_some_and(|witnesses| witnesses.nodes.contains(&node))
     }
@@ -17,7 +19,7 @@ impl State {
         self.witnesses.as_ref().map_or(LogIndex(0), |witnesses| witnesses.horizon)
     }
 
-    /// Up to which index this node is known to keep all live bodies. `None`: it is a witness.
+    /// Up to which index this node is known to keep all live bodies. `None` if the node is a witness.
     pub fn covered_by(&self, node: u64) -> Option<LogIndex> {
         let covered = self.witnesses.as_ref().and_then(|witnesses| witnesses.covered.get(&node));
         (!self.is_witness(node)).then(|| covered.copied().unwrap_or_default())
@@ -27,6 +29,7 @@ impl State {
         Arc::make_mut(self.witnesses.get_or_insert_default()).nodes.insert(node);
     }
 
+    /// Record the entry of a new membership, and forget the Raft snapshots of removed nodes.
     pub(super) fn note_membership(&mut self, index: LogIndex, members: &[u64]) {
         if let Some(witnesses) = self.witnesses.as_mut().map(Arc::make_mut) {
             witnesses.membership = index;
@@ -36,7 +39,8 @@ impl State {
 
     pub(super) fn record_coverage(&mut self, index: LogIndex, coverage: &Coverage) -> Outcome {
         let witnesses = self.witnesses.as_mut().map(Arc::make_mut).ok_or(Refusal::Invalid)?;
-        // Other voters have other majorities.
+        // A horizon that was computed for an earlier membership may be wrong, because other voters have other
+        // majorities.
         if coverage.membership < witnesses.membership || coverage.horizon >= index {
             return Err(Refusal::Invalid);
         }

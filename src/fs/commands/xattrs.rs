@@ -1,5 +1,5 @@
-//! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see `virtuals`).
-//! Access control lists are stored here, but set by a command of their own (see `acl`).
+//! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see
+//! `queries/virtuals.rs`). Access control lists are stored here, but set by a command of their own (see `acl.rs`).
 
 use crate::state::{Entry, State};
 use crate::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
@@ -8,6 +8,9 @@ use keelfs_base::limits::{XATTR_LIST_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTR_VALU
 
 /// The attribute that holds the file capabilities of a program.
 pub const CAPABILITIES: &[u8] = b"security.capability";
+
+/// From this format on, the names of an inode's attributes must fit into one result of `listxattr(2)`.
+const LIST_LIMIT_FORMAT: u32 = 3;
 
 impl State {
     pub(super) fn set_xattr(
@@ -49,21 +52,25 @@ impl State {
     pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         let total = self.xattr_bytes_after(ino, name, value) as usize;
         let is_new = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
-        if total > XATTRS_BYTES_MAX || is_new && self.format >= 3 && !self.list_fits(ino, name, total) {
+        let must_check_list = is_new && self.format >= LIST_LIMIT_FORMAT;
+        if total > XATTRS_BYTES_MAX || (must_check_list && !self.list_fits(ino, name, total)) {
             Err(Refusal::XattrsFull)
         } else {
             Ok(())
         }
     }
 
-    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. If it fails, programs that
-    /// copy a file copy none of its attributes. `total` is the length of all names and values.
-    fn list_fits(&self, ino: Ino, name: &[u8], total: usize) -> bool {
-        let listed = |name: &[u8]| name.len().saturating_add(1);
-        // A name has at least one byte, so the NUL at most doubles its length. This avoids counting for most inodes.
-        let is_short = total.saturating_mul(2) <= XATTR_LIST_BYTES_MAX;
-        let all = || self.xattrs_of(ino).fold(listed(name), |sum, (name, _)| sum.saturating_add(listed(name)));
-        is_short || all() <= XATTR_LIST_BYTES_MAX
+    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. If that call fails, programs
+    /// that copy a file copy none of its attributes. `total` is the length of all names and values.
+    fn list_fits(&self, ino: Ino, new_name: &[u8], total: usize) -> bool {
+        // The list has a NUL after each name, which at most doubles the length of the name. So most inodes need no
+        // count.
+        if total.saturating_mul(2) <= XATTR_LIST_BYTES_MAX {
+            return true;
+        }
+        let names = self.xattrs_of(ino).map(|(name, _)| &name[..]).chain([new_name]);
+        let list_bytes = names.map(|name| name.len().saturating_add(1)).fold(0, usize::saturating_add);
+        list_bytes <= XATTR_LIST_BYTES_MAX
     }
 
     /// Set an attribute, or remove it with `None`, without checking limits. The caller updates the change index of the
@@ -71,7 +78,7 @@ impl State {
     pub(super) fn put_xattr(&mut self, ino: Ino, name: &[u8], value: Option<&[u8]>) {
         let total = self.xattr_bytes_after(ino, name, value);
         let key = (ino, Bytes::copy_from_slice(name));
-        // An equal value stays shared with the snapshots.
+        // An equal value is not stored again, so that its memory stays shared with the snapshots.
         if self.xattrs.get(&key).map(|old| &old[..]) != value {
             self.xattrs.set(key, value.map(Bytes::copy_from_slice));
         }
@@ -100,11 +107,13 @@ impl State {
 
     pub(super) fn remove_xattrs(&mut self, ino: Ino) {
         let names: Vec<_> = self.xattrs_of(ino).map(|(name, _)| name.clone()).collect();
-        names.into_iter().for_each(|name| drop(self.xattrs.remove(&(ino, name))));
+        for name in names {
+            self.xattrs.remove(&(ino, name));
+        }
     }
 }
 
-/// Length that counts towards the limit of the inode.
+/// How much one attribute counts towards the limit of its inode.
 pub(crate) fn item_bytes(name: &[u8], value: &[u8]) -> u32 {
     u32::try_from(name.len().saturating_add(value.len())).unwrap_or(u32::MAX)
 }

@@ -1,17 +1,19 @@
-//! Who uses the cluster, and how much.
+//! Reports on which clients use the cluster, and how much. `queries/activity.rs` computes the reports.
 
 use super::types::{Ino, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What a mount tells about itself.
+/// The description that a mount gives of itself when it registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MountProfile {
+    /// The release of keelfs that the mount runs.
     pub release: String,
-    /// Those that differ from the defaults, separated by commas.
+    /// The mount options that differ from the defaults, separated by commas.
     pub options: String,
 }
 
+/// A number of changes, and the bytes of data that the changes have carried.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     pub changes: u64,
@@ -21,13 +23,14 @@ pub struct Load {
 /// The changes of the last seconds. Each list begins with the busiest item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activity {
-    /// The time in which the changes were made.
+    /// The length of the period in which the changes were made, in nanoseconds.
     pub ns: u64,
     /// All mounts, and the other clients that have made changes.
     pub clients: Vec<ClientActivity>,
     pub paths: Vec<PathActivity>,
 }
 
+/// The changes that one client has made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientActivity {
     pub session: SessionId,
@@ -37,30 +40,35 @@ pub struct ClientActivity {
     pub load: Load,
 }
 
+/// Whether a client is a mount. A mount says so with [`Command::RegisterMount`](crate::Command::RegisterMount).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientKind {
+    /// A mount that has registered.
     Mount(MountProfile),
-    /// It has not registered, although the format of the state allows that.
+    /// A mount that has not registered, although the format of the state allows registration.
     OldMount,
-    /// No mount can register until all nodes are upgraded.
+    /// A mount that could not register, because no mount can until all nodes are upgraded.
     UnknownMount,
+    /// A client that is not a mount.
     Other,
 }
 
 /// What one client has done to a file, or to the entries of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathActivity {
-    /// `None`: files without a name, such as those that were deleted since.
+    /// `None` stands for all files without a name, such as files that were deleted after the change.
     pub path: Option<Bytes>,
     pub session: SessionId,
     pub load: Load,
 }
 
-/// The part of the tree in which deleted files had their last name.
+/// Selects deleted files by the place in the tree at which they had their last name. After a restore, a client asks
+/// with such a filter which mounts still use the replaced files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedFilesFilter {
-    /// These inodes, and all that is or was below them.
+    /// Selects these inodes, and everything that is or was below them.
     pub within: Vec<Ino>,
-    /// Also the directories that were deleted directly in this one. Their names are unknown.
+    /// Also selects each directory that was deleted directly in this directory, with its files. The names of deleted
+    /// directories are unknown, so no single one can be selected.
     pub directories_in: Option<Ino>,
 }

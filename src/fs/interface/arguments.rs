@@ -4,6 +4,7 @@ use super::types::{Ino, LogIndex, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// The type of the inode that [`Command::Make`](crate::Command::Make) creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewNode {
     File,
@@ -29,7 +30,7 @@ pub enum RenameMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
     Anything,
-    /// The file must have this version; 0: the name must be free.
+    /// The file must have this version. Version 0 means that the name must be free.
     Version(LogIndex),
 }
 
@@ -47,8 +48,8 @@ pub enum ExpiryChange {
     At {
         unix_seconds: i64,
     },
-    /// As `At`, but the deadline is that of a folder for temporary files, as a backup has saved it. Outside such a
-    /// folder, it is `Clear`. Since format 15.
+    /// As `At`, but the deadline holds only inside a folder for temporary files. A backup saves such deadlines. For an
+    /// inode outside such a folder, the effect is that of `Clear`. Since format 15.
     InsideAt {
         unix_seconds: i64,
     },
@@ -102,7 +103,7 @@ pub enum XattrMode {
 pub enum AclKind {
     /// Controls access to the inode.
     Access,
-    /// Of a directory: inherited by new inodes in it.
+    /// The list of a directory that new inodes in the directory inherit.
     Default,
 }
 
@@ -147,12 +148,12 @@ pub enum LockMode {
     Unlock,
 }
 
-/// How much may be below a directory. `None`: any amount.
+/// The limits of what may be stored below a directory. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
     /// Bytes of data in all files. Holes do not count; a file counts at each of its names.
     pub bytes: Option<u64>,
-    /// Names of files and directories.
+    /// The number of names of files and directories.
     pub files: Option<u64>,
 }
 

@@ -29,8 +29,8 @@ pub struct Request {
     /// [`Command::EndSession`], [`Command::Tick`], [`Command::Node`]. All others need a session.
     pub session: SessionId,
     pub sequence: Sequence,
-    /// The client has a reply to every request with a lower sequence number, or has abandoned it. Apply deletes the
-    /// replies to these requests and no longer executes them.
+    /// The client has a reply to every request with a lower sequence number, or has abandoned the request. The state
+    /// machine deletes the replies to those requests, and no longer executes them.
     pub first_outstanding: Sequence,
     pub credentials: Credentials,
     pub command: Command,
@@ -49,6 +49,8 @@ impl Request {
     }
 }
 
+/// A change of the state. Commands are encoded by their position, so the groups at the end follow the formats that have
+/// added them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     // --- sessions and time
@@ -78,7 +80,7 @@ pub enum Command {
     Tick,
 
     // --- names
-    /// The umask applies only if the directory has no default access control list.
+    /// Create an inode at a free name. The umask applies only if the directory has no default access control list.
     Make {
         parent: Ino,
         name: Name,
@@ -86,16 +88,19 @@ pub enum Command {
         mode: u32,
         umask: u32,
     },
+    /// Give the inode a further name.
     Link {
         ino: Ino,
         parent: Ino,
         name: Name,
     },
+    /// Remove a name of a file. `expected` is the inode that the proposer saw at the name; `None` skips the comparison.
     Unlink {
         parent: Ino,
         name: Name,
         expected: Option<Ino>,
     },
+    /// Remove an empty directory. `expected` is as in `Unlink`.
     RemoveDirectory {
         parent: Ino,
         name: Name,
@@ -105,7 +110,9 @@ pub enum Command {
         from: Location,
         to: Location,
         mode: RenameMode,
+        /// The inode that the proposer saw at `from`. `None` skips the comparison.
         moved: Option<Ino>,
+        /// What the proposer saw at `to`: an inode, or `Some(None)` for a free name. `None` skips the comparison.
         replaced: Option<Option<Ino>>,
     },
 
@@ -138,6 +145,7 @@ pub enum Command {
         mode: u32,
         length: u32,
     },
+    /// `fallocate(2)`.
     Allocate {
         ino: Ino,
         mode: AllocateMode,
@@ -247,9 +255,9 @@ pub enum Command {
         ino: Ino,
         quota: Quota,
     },
-    /// Exchange the entries and the attributes of a directory with those of the subdirectory `inner`, which keeps its
-    /// name. So a new tree replaces that of the root, which cannot be renamed, and the directory stays the same for
-    /// everybody who uses it.
+    /// Exchange the entries and the attributes of `directory` with those of its subdirectory `inner`, which is at
+    /// `name` and keeps that name. In this way a new tree can replace the tree of the root, which cannot be renamed,
+    /// and `directory` stays the same inode for everybody who uses it.
     ExchangeEntries {
         directory: Ino,
         name: Name,
@@ -257,14 +265,14 @@ pub enum Command {
     },
 
     // --- since format 6
-    /// As `Write`, but what lies after the end of the file is left out. For pages of a mapping, which must not undo a
-    /// truncation.
+    /// As `Write`, but bytes beyond the end of the file are left out. Mounts write the pages of a mapping in this way,
+    /// because such a page must not undo a truncation.
     Overwrite {
         ino: Ino,
         offset: u64,
         length: u32,
     },
-    /// Only for root.
+    /// One step of a restore. Only for root.
     Restore(RestoreStep),
 
     // --- since format 7
@@ -272,7 +280,7 @@ pub enum Command {
     SetLifetime {
         ns: u64,
     },
-    /// Programs have closed these files after changing them. Its only effects are events.
+    /// Programs have closed these files after changing them. The command only produces events.
     Closed {
         inodes: Vec<Ino>,
     },
@@ -280,7 +288,8 @@ pub enum Command {
     Stage {
         length: u32,
     },
-    /// The reply is `Committed` or `Aborted`. Refused as `Raced` if the versions of its pieces are too old.
+    /// Execute several steps together, or none. The reply is `Committed` or `Aborted`. The transaction is refused as
+    /// `Raced` if the versions of its pieces are too old.
     Transaction(Box<Transaction>),
 
     // --- since format 8
@@ -297,9 +306,10 @@ pub enum Command {
     Barrier,
 
     // --- since format 9
-    /// An entry of the queue of a client that writes behind. Its own number makes it execute once, and in order.
+    /// An entry of the queue of a client that writes behind. [`Queued::number`] ensures that the entries are executed
+    /// once, and in order.
     Queued(Queued),
-    /// Proposed by a node: a query waits for this delegation.
+    /// Proposed by a node for a query that waits: ask the holder of this delegation to return it.
     Recall(Blocked),
 
     // --- since format 10
@@ -313,13 +323,14 @@ pub enum Command {
     },
 
     // --- since format 12
-    /// Proposed by the leader. It changes nothing that a client can see.
+    /// Proposed by the leader: defragment a part of a file. Nothing changes that a client can see.
     Rewrite(Rewrite),
 
     // --- since format 13
-    /// The session of this request is that of a mount: it may outlive its lifetime while nobody needs anything of it.
+    /// Mark the session of this request as that of a mount. Such a session may outlive its lifetime while no other
+    /// client needs what the session holds.
     RegisterMount(MountProfile),
-    /// A mount tells all programs that it refuses now, and those that it has restarted since its last report.
+    /// A mount reports all programs that it fences now, and the programs that it has restarted since its last report.
     ReportPrograms {
         fenced: Vec<HitProgram>,
         restarted: Vec<HitProgram>,
@@ -352,17 +363,20 @@ pub enum Command {
     },
 }
 
+/// One entry of the queue of a client that writes behind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queued {
-    /// Consecutive within a session.
+    /// The position in the queue. The numbers of a session are consecutive.
     pub number: u64,
     pub step: QueuedStep,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueuedStep {
+    /// Begin a delegation, or add inodes to it.
     Grant(Grant),
-    /// Their bodies follow each other in that of the entry. At most one file gets a new version (I18).
+    /// Execute these changes. The body of the entry contains their bodies, one after the other. At most one file gets a
+    /// new version (invariant I18 of [`State`](crate::State)).
     Changes(Vec<Change>),
     /// End the delegation.
     Return,
@@ -372,21 +386,27 @@ pub enum QueuedStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     pub credentials: Credentials,
+    /// The wall time that the shadow has given to the changed inodes.
     pub time: Timestamp,
-    /// The inode that it creates.
+    /// The inode that the command creates, if any.
     pub made: Option<Ino>,
-    #[serde(serialize_with = "wrap", deserialize_with = "unwrap")]
+    #[serde(serialize_with = "encode_nested", deserialize_with = "decode_nested")]
     pub command: Command,
 }
 
-fn wrap<S: Serializer>(command: &Command, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(&codec::encode("change", command).map_err(ser::Error::custom)?)
+/// Encode the command of a [`Change`] as a byte string, so that [`decode_nested`] can inspect it before decoding it.
+fn encode_nested<S: Serializer>(command: &Command, serializer: S) -> Result<S::Ok, S::Error> {
+    let encoded = codec::encode("change", command).map_err(ser::Error::custom)?;
+    serializer.serialize_bytes(&encoded)
 }
 
-/// The first byte says which command follows. Queued entries within each other would overflow the stack.
-fn unwrap<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
+/// Decode the command of a [`Change`]. Deeply nested `Queued` commands would overflow the stack of the decoder. So all
+/// variants after `Barrier` are refused before they are decoded; `Queued` is the first of them.
+fn decode_nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
     let encoded = Bytes::deserialize(deserializer)?;
-    if encoded.first() > codec::encode("change", &Command::Barrier).map_err(de::Error::custom)?.first() {
+    let last_allowed = codec::encode("change", &Command::Barrier).map_err(de::Error::custom)?;
+    // The first byte of an encoded command is the position of its variant.
+    if encoded.first() > last_allowed.first() {
         return Err(de::Error::custom("this command cannot be queued"));
     }
     codec::decode("change", &encoded).map_err(de::Error::custom)

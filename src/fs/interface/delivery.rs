@@ -1,24 +1,31 @@
-//! What clients and nodes must know to send a command, and to interpret its reply. No command has a default.
+//! What clients and nodes must know to send a command, and to interpret its reply.
+//!
+//! [`Command::delivery`] lists every command, so that a new command compiles only when these properties are decided.
 
 use super::command::Command;
 use IfLate::{Harmful, Harmless, UndoesLocks};
 
+/// The properties of a command that matter for sending it.
 pub struct Delivery {
     pub if_late: IfLate,
-    /// What it has done ends with its session. Afterwards, a kept reply would say that it lasts.
+    /// The effect of the command ends with its session, as a lock does. After the end of the session, the kept reply
+    /// must not be returned, because it would claim that the effect still holds.
     pub ends_with_session: bool,
-    /// A conditional update that a mount makes for an attribute. So the caller repeats it after a refusal, and the kernel
-    /// does not know what it has changed.
+    /// The command is a conditional update, such as a compare-and-swap, that a mount makes when a program sets an
+    /// attribute. So the program tries again after a refusal, and the kernel does not know what the command has
+    /// changed.
     pub is_swap: bool,
 }
 
-/// What the command does if it is executed after its caller has given up.
+/// What a command does if it is executed after its caller has given up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum IfLate {
-    /// So it need not wait for a barrier.
+    /// A late execution does no harm, so the command need not wait for a barrier.
     Harmless,
+    /// A late execution would make a change that the caller no longer expects.
     Harmful,
-    /// It may also undo a later command of the same program: a late unlock would release a lock that was acquired since.
+    /// As `Harmful`, and the command may also undo a later command of the same program: a late unlock would release a
+    /// lock that was acquired since.
     UndoesLocks,
 }
 

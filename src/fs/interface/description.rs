@@ -1,5 +1,11 @@
-//! All that is known of a command without executing it. No field has a default, so that a new command compiles only when
-//! it has answered every question. Those of write-behind are in `queueing.rs`, and those of sending in `delivery.rs`.
+//! The properties of a command that are known without executing it.
+//!
+//! Many parts of keelfs must know something about every command: caches need the inodes that it changes, a leader with
+//! full disks whether it takes space, and so on. [`Command::describe`] is one table with all these properties. For
+//! example, a `Write` exists in every format, needs the right to write, changes one inode, has a body, and takes space.
+//!
+//! No property has a default, so a new command compiles only when all its properties are decided. The properties for
+//! write-behind are in `queueing.rs`, and those for sending are in `delivery.rs`.
 
 use super::arguments::{AllocateMode, ExpiryChange, LockMode, RenameMode};
 use super::command::{Command, Queued, QueuedStep};
@@ -15,83 +21,96 @@ use super::types::{
     FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UNCHANGED_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT,
 };
 use Cost::{Cheap, Costly};
-use ImpliedEvent::NoEvent;
+use ImpliedEvent::{AttributesOf, Close, NoEvent};
 use Increase::{Grows, GrowsByBody, NoGrowth};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
 use Operands::{AtLeast, Only};
 use Payload::{Body, NoBody};
 use Senders::{Nodes, Readers, Writers};
 
+/// The properties of one command.
 pub(crate) struct Description<'a> {
     /// The oldest format of the state that has the command.
     pub format: u32,
     pub senders: Senders,
-    /// These decide which cached answers it outdates, and which delegations it recalls.
+    /// The inodes and names that the command uses. They decide which cached answers the command outdates, and which
+    /// delegations it recalls.
     pub operands: Vec<Operand<'a>>,
-    /// What it touches depends on the state.
+    /// The command may touch more than its operands, depending on the state.
     pub touches_more: bool,
-    /// The bytes of data that travel beside it.
+    /// The length of the command's body, in bytes.
     pub body_length: u64,
-    /// It can add data, inodes or attributes, so it is refused while the disks are full.
+    /// The command can add data, inodes or attributes, so it is refused while the disks are full.
     pub grows: bool,
     pub cost: Cost<'a>,
     pub event: ImpliedEvent,
 }
 
+/// Who may send a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Senders {
+    /// Only nodes, and no client.
     Nodes,
+    /// Clients that may write.
     Writers,
-    /// Also clients that may only read. They need a session, and may keep others from changing what they read.
+    /// All clients, even those that may only read: they need a session, and may take shared locks.
     Readers,
 }
 
 /// What a command does with an inode or a name.
 #[derive(Clone, Copy)]
 pub(crate) enum Operand<'a> {
-    /// It changes the inode.
+    /// The command changes the inode.
     Inode(Ino),
-    /// It changes the name, its directory, and the inode at it.
+    /// The command changes the name, its directory, and the inode at the name.
     Name(Ino, &'a Name),
-    /// It changes the inode, and may remove all its names, now or later.
+    /// The command changes the inode, and may remove all its names from their directories, now or later.
     WithDirectories(Ino),
-    /// It changes the directory, and the rules for all that is below it.
+    /// The command changes the directory, and the rules for everything below the directory.
     Tree(Ino),
-    /// It reads the inode, or changes its locks.
+    /// The command reads the inode, or changes its locks.
     Read(Ino),
+    /// A check of a transaction reads the inode at the name.
     CheckedName(Ino, &'a Name),
-    /// It may delete this orphan.
+    /// The command may delete this orphan.
     Released(Ino),
-    /// It has only an event for the inode.
+    /// The command only produces an event for the inode.
     Mentioned(Ino),
+    /// The command asks to borrow the inode.
     Granted(Ino),
 }
 
-/// What the work of a command grows with.
+/// What the time to apply a command depends on. `queries/cost.rs` evaluates a cost in a given state.
 #[derive(Clone, Copy)]
 pub(crate) enum Cost<'a> {
     /// The work is small, whatever the state.
     Cheap,
-    /// The extents of a file from an offset on, for a length.
-    Extents(Ino, u64, u64),
+    /// The work grows with the number of extents in a range of a file.
+    Extents { ino: Ino, offset: u64, length: u64 },
+    /// The work grows with the number of extents of the file at this name.
     ExtentsAt(Ino, &'a Name),
-    /// The names below a directory that leaves a folder for temporary files.
+    /// If a directory leaves a folder for temporary files, the work grows with the number of names below the directory.
     Move(&'a Location, &'a Location),
+    /// The work grows with the number of locks on the inode.
     Locks(Ino),
+    /// The command contains a list with so many items.
     Items(usize),
     /// The work may be large.
     Costly,
 }
 
-/// The event that follows from the success of a command. Changes of names and contents record their own.
+/// The event that is recorded when a command has succeeded. The functions that change names and contents record further
+/// events themselves.
 #[derive(Clone, Copy)]
 pub(crate) enum ImpliedEvent {
     NoEvent,
-    Attributes(Ino),
-    /// Of the file in the reply.
+    /// An `Attributes` event of this inode.
+    AttributesOf(Ino),
+    /// A `Close` event for the file in the reply.
     Close,
 }
 
+/// The operands of a command, and whether they are all that the command touches.
 enum Operands<List> {
     Only(List),
     /// The state decides what else the command touches.
@@ -100,19 +119,19 @@ enum Operands<List> {
 
 enum Payload {
     NoBody,
-    /// Its length in bytes.
+    /// The length of the body, in bytes.
     Body(u32),
 }
 
-/// See [`Command::grows`].
+/// Whether a command can take more space; see [`Command::grows`].
 enum Increase {
     NoGrowth,
     Grows,
-    /// Unless the body is empty.
+    /// The command grows unless its body is empty.
     GrowsByBody,
 }
 
-/// Describe a command that exists since this format.
+/// One row of the table: the description of a command that exists since this format.
 fn since<'a>(
     format: u32,
     senders: Senders,
@@ -170,20 +189,20 @@ impl Command {
                 since(FORMAT_MIN, Writers, operands, NoBody, growth, Cost::Move(from, to), NoEvent)
             }
             Command::Write { ino, offset, length } => {
-                let cost = Cost::Extents(*ino, *offset, u64::from(*length));
+                let cost = Cost::Extents { ino: *ino, offset: *offset, length: u64::from(*length) };
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, NoEvent)
             }
             Command::Append { ino, length } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, Cheap, NoEvent)
             }
             Command::Replace { ino, expiry, length, .. } => {
-                let cost = Cost::Extents(*ino, 0, u64::MAX);
-                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, ImpliedEvent::Close)
+                let cost = Cost::Extents { ino: *ino, offset: 0, length: u64::MAX };
+                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, Close)
             }
             Command::Put { parent, name, expiry, length, .. } => {
                 let operands = Only([Name(*parent, name)]);
                 let cost = Cost::ExtentsAt(*parent, name);
-                since(expiry.format(), Writers, operands, Body(*length), Grows, cost, ImpliedEvent::Close)
+                since(expiry.format(), Writers, operands, Body(*length), Grows, cost, Close)
             }
             Command::Allocate { ino, mode, .. } => {
                 let only_frees = matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse);
@@ -194,33 +213,36 @@ impl Command {
                 since(FORMAT_MIN, Writers, Only([Inode(*from), Inode(*to)]), NoBody, Grows, Costly, NoEvent)
             }
             Command::SetAttributes { ino, changes } => {
-                let cost = changes.size.map_or(Cheap, |size| Cost::Extents(*ino, size, u64::MAX));
+                let cost = match changes.size {
+                    Some(size) => Cost::Extents { ino: *ino, offset: size, length: u64::MAX },
+                    None => Cheap,
+                };
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, cost, NoEvent)
             }
             Command::SetXattr { ino, name, .. } => {
-                // Without its record, each nightly backup of a full cluster would begin a chain. The limit of one
-                // inode's attributes bounds the space that the records take.
+                // Nightly backups record themselves in attributes of the root. If full disks refused that record, each
+                // nightly backup would begin a new chain. The limit of one inode's attributes bounds their space.
                 let is_record = *ino == Ino::ROOT && name.starts_with(NIGHTLY_RECORD_PREFIX.as_bytes());
                 let growth = if is_record { NoGrowth } else { Grows };
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, AttributesOf(*ino))
             }
             Command::SetAcl { ino, acl, .. } => {
                 let growth = if acl.is_some() { Grows } else { NoGrowth };
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, AttributesOf(*ino))
             }
             Command::RemoveXattr { ino, .. } | Command::SetReplaceIf { ino, .. } => {
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
             Command::SetExpiry { ino, expiry } => {
-                since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
-            // It may end a folder for temporary files.
+            // The command may end a folder for temporary files, and then visits everything below the directory.
             Command::SetDefaultTtl { ino, .. } => {
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, ImpliedEvent::Attributes(*ino))
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, AttributesOf(*ino))
             }
             Command::SetEphemeral { ino, .. } => {
                 let operands = Only([WithDirectories(*ino)]);
-                since(FORMAT_MIN, Writers, operands, NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(FORMAT_MIN, Writers, operands, NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
             Command::Lock { ino, mode, .. } => {
                 let senders = if *mode == LockMode::Exclusive { Writers } else { Readers };
@@ -237,13 +259,13 @@ impl Command {
                 since(3, Writers, operands, NoBody, Grows, Cheap, NoEvent)
             }
             Command::SetQuota { ino, .. } => {
-                since(5, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, ImpliedEvent::Attributes(*ino))
+                since(5, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, AttributesOf(*ino))
             }
             Command::ExchangeEntries { directory, .. } => {
                 since(5, Writers, AtLeast([Tree(*directory)]), NoBody, NoGrowth, Costly, NoEvent)
             }
             Command::Overwrite { ino, offset, length } => {
-                let cost = Cost::Extents(*ino, *offset, u64::from(*length));
+                let cost = Cost::Extents { ino: *ino, offset: *offset, length: u64::from(*length) };
                 since(6, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, cost, NoEvent)
             }
             Command::Restore(step) => step.describe(),
@@ -255,9 +277,9 @@ impl Command {
             }
             Command::Stage { length } => since(7, Writers, Only([]), Body(*length), GrowsByBody, Cheap, NoEvent),
             Command::Transaction(transaction) => transaction.describe(),
-            Command::PutFile { parent, source, name, expiry, .. } => {
-                let operands = Only([Name(*parent, &source.0), Name(*parent, name)]);
-                since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, ImpliedEvent::Close)
+            Command::PutFile { parent, source: (source_name, _), name, expiry, .. } => {
+                let operands = Only([Name(*parent, source_name), Name(*parent, name)]);
+                since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, Close)
             }
             Command::Barrier => since(8, Writers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
             Command::Queued(queued) => queued.describe(),
@@ -273,7 +295,8 @@ impl Command {
                 };
                 since(format, Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
             }
-            // Without an operand, it recalls no delegation and outdates no answer. It may be what frees a full disk.
+            // A rewrite has no operand, so it recalls no delegation and outdates no answer. It does not count as
+            // growth, because it may be what frees a full disk.
             Command::Rewrite(rewrite) => {
                 since(REWRITES_FORMAT, Nodes, Only([]), Body(rewrite.length()), NoGrowth, Costly, NoEvent)
             }
@@ -282,18 +305,18 @@ impl Command {
                 since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)
             }
             Command::SetInsideTtl { ino, .. } => {
-                let event = ImpliedEvent::Attributes(*ino);
+                let event = AttributesOf(*ino);
                 since(TEMPORARY_FOLDERS_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, event)
             }
             Command::SetUnchangedTtl { ino, .. } => {
-                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
             Command::ReplaceStaged { ino, pieces, .. } => {
                 let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));
-                since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, ImpliedEvent::Close)
+                since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, Close)
             }
             Command::SetNamelessExpiry { ino, .. } => {
-                since(UPDATES_FORMAT, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, ImpliedEvent::Attributes(*ino))
+                since(UPDATES_FORMAT, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
         }
     }
@@ -319,7 +342,7 @@ impl Command {
         self.describe().grows
     }
 
-    /// Whether no client may send it.
+    /// Whether only nodes may send this command.
     pub fn is_for_nodes(&self) -> bool {
         self.describe().senders == Nodes
     }
@@ -375,28 +398,23 @@ impl RestoreStep {
 
     fn describe(&self) -> Description<'_> {
         use Operand::{Inode, Name};
-        let (operands, length, grows) = match self {
-            RestoreStep::Make { parent, name, length, .. } => (vec![Name(*parent, name)], *length, true),
-            RestoreStep::Write { ino, length, .. } => (vec![Inode(*ino)], *length, true),
-            RestoreStep::Link { ino, parent, name } => (vec![Name(*parent, name), Inode(*ino)], 0, true),
-            RestoreStep::Copy { from, to, .. } => (vec![Read(*from), Inode(*to)], 0, true),
+        let format = self.format();
+        let row = |operands: Operands<Vec<_>>, payload, growth| {
+            since(format, Writers, operands, payload, growth, Costly, NoEvent)
+        };
+        match self {
+            RestoreStep::Make { parent, name, length, .. } => {
+                row(Only(vec![Name(*parent, name)]), Body(*length), Grows)
+            }
+            RestoreStep::Write { ino, length, .. } => row(Only(vec![Inode(*ino)]), Body(*length), Grows),
+            RestoreStep::Link { ino, parent, name } => row(Only(vec![Name(*parent, name), Inode(*ino)]), NoBody, Grows),
+            RestoreStep::Copy { from, to, .. } => row(Only(vec![Read(*from), Inode(*to)]), NoBody, Grows),
             RestoreStep::Rename { directory, name, to, .. } | RestoreStep::Replace { directory, name, to, .. } => {
-                (vec![Name(*directory, name), Name(*directory, to)], 0, false)
+                row(Only(vec![Name(*directory, name), Name(*directory, to)]), NoBody, NoGrowth)
             }
             RestoreStep::Exchange { directory, .. } | RestoreStep::Merge { directory, .. } => {
-                (vec![Tree(*directory)], 0, false)
+                row(AtLeast(vec![Tree(*directory)]), NoBody, NoGrowth)
             }
-        };
-        let touches_more = operands.iter().any(|operand| matches!(operand, Tree(_)));
-        Description {
-            format: self.format(),
-            senders: Writers,
-            operands,
-            touches_more,
-            body_length: u64::from(length),
-            grows,
-            cost: Costly,
-            event: NoEvent,
         }
     }
 }
@@ -422,7 +440,8 @@ impl Transaction {
 }
 
 impl Queued {
-    /// It never counts as growing: programs have been told that its changes are made.
+    /// A queued entry never counts as growing: programs have been told that its changes are made, so full disks must
+    /// not refuse it.
     fn describe(&self) -> Description<'_> {
         let mut operands = Vec::new();
         let mut body_length = 0_u64;
@@ -452,6 +471,7 @@ impl Queued {
     }
 }
 
+/// The operand for a name that a command changes.
 fn changed(at: &Location) -> Operand<'_> {
     Operand::Name(at.parent, &at.name)
 }

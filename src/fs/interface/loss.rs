@@ -1,4 +1,7 @@
-//! What the cluster knows of changes that a client had queued, and has never sent.
+//! Records of write-behind changes that may be lost.
+//!
+//! For example, a machine loses power while its mount has queued changes. The session ends without returning its
+//! delegation, and the cluster records a [`Loss`], so that operators learn which files may lack changes.
 
 use super::reply::Refusal;
 use super::types::{Ino, SessionId, Timestamp};
@@ -9,14 +12,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     pub session: SessionId,
-    /// That of the session. It names the machine and the mount point.
+    /// The label of the session, which names the machine and the mount point.
     pub label: String,
     pub time: Timestamp,
     pub cause: LossCause,
-    /// The first of the borrowed files and directories that are not in a borrowed directory, and how many more there are.
+    /// The first few of the topmost borrowed files and directories: those whose own directory is not borrowed.
     pub paths: Vec<Bytes>,
+    /// How many further such paths there are.
     pub more_paths: u32,
-    /// The most changes that are lost. `None`: the holder has not reported, so it may have had none.
+    /// At most so many changes are lost. `None`: the holder has not reported a number, and may have had no changes.
     pub changes: Option<u32>,
 }
 

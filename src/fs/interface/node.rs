@@ -1,10 +1,11 @@
-//! The commands by which the cluster keeps records about its own nodes.
+//! The commands by which the cluster keeps records about its own nodes. `commands/members.rs` explains why the records
+//! are needed.
 
 use super::types::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Changes of the cluster's records about its nodes (see `nodes`).
+/// A change of the cluster's records about its nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeCommand {
     /// Proposed by a leader: allocate the next node id. The reply is `Node`.
@@ -17,17 +18,19 @@ pub enum NodeCommand {
     Raise { format: u32 },
     /// As `Allocate`, for a witness.
     AllocateWitness,
-    /// Proposed by a leader whose cluster has witnesses.
+    /// Proposed by a leader whose cluster has witnesses: record which bodies the witnesses may free.
     Cover(Coverage),
 }
 
 /// Which bodies the data nodes have, and which ones witnesses may therefore free.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// The entry of the membership for which the horizon was computed. After a later one, the command is refused.
+    /// The membership entry for which the horizon was computed. The command is refused if the membership has changed
+    /// since.
     pub membership: LogIndex,
     /// The index of the newest Raft snapshot, by data node.
     pub snapshots: BTreeMap<u64, LogIndex>,
+    /// Witnesses may free all bodies up to this index.
     pub horizon: LogIndex,
 }
 
@@ -44,7 +47,7 @@ pub struct NodeStart {
     pub log_end: LogIndex,
 }
 
-/// The log of a node is durable up to and including `upto`, as reported by its run `run`.
+/// A node's report that its log is durable up to and including `upto`. `run` is the [`NodeStart::run`] that reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHolds {
     pub node: u64,

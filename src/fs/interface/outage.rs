@@ -1,4 +1,7 @@
 //! What the cluster knows of the programs that an outage has hit.
+//!
+//! For example, a mount is cut off for so long that a program loses its lock. The mount then fences the program: it
+//! refuses the program's changes. The mount reports that to the cluster, and `keelfs status` shows the [`Incident`].
 
 use super::types::{SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -11,12 +14,12 @@ pub const OUTAGES_FORMAT: u32 = 13;
 pub enum Harm {
     LostLock,
     LostChanges,
-    /// It uses a mount whose process has ended.
+    /// The program uses a mount whose process has ended.
     DeadMount,
 }
 
 impl Harm {
-    /// What follows the name of the program in a sentence.
+    /// The words that follow the name of the program in a message.
     pub fn describe(self) -> &'static str {
         match self {
             Harm::LostLock => "lost a lock",
@@ -26,9 +29,10 @@ impl Harm {
     }
 }
 
+/// A program that an outage has harmed, as its mount reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HitProgram {
-    /// For people: a process, a container or a service.
+    /// Names a process, a container or a service, for people to read.
     pub name: String,
     pub harm: Harm,
 }
@@ -37,17 +41,20 @@ pub struct HitProgram {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     pub session: SessionId,
-    /// That of the session. It names the machine and the mount point.
+    /// The label of the session, which names the machine and the mount point.
     pub label: String,
     pub time: Timestamp,
     pub program: HitProgram,
+    /// `true` if the mount has killed the program for a restart, `false` if the problem persists.
     pub is_restarted: bool,
 }
 
 impl Incident {
-    /// Whether this is a container or service that does not work, and waits for a restart. No mount fences a program for
-    /// a dead mount, so that harm marks such a report, and nodes of earlier releases can store it. The name of the
-    /// program continues with what is wrong, a semicolon, and what to do.
+    /// Whether the program is a container or service that does not work, and waits for a restart.
+    ///
+    /// Such a report has no variant of its own, so that nodes of earlier releases can store it. It is marked by a
+    /// combination that has no other use: `DeadMount` without a restart. (No mount fences a program for a dead mount.)
+    /// In such a report, the name of the program continues with what is wrong, a semicolon, and what to do.
     pub fn is_stranded(&self) -> bool {
         !self.is_restarted && self.program.harm == Harm::DeadMount
     }

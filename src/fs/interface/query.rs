@@ -10,10 +10,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Programs see holes as whole blocks of this size, in bytes, as on ext4. qemu and tar make wrong copies of smaller ones.
+/// Programs see holes as whole blocks of this size, in bytes, as on ext4. qemu and tar copy smaller holes wrongly.
 pub const HOLE_BLOCK_BYTES: u64 = 4096;
 
-/// `State::answer` reads a single state, so every answer is consistent in itself.
+/// A read of the state. `State::answer` reads a single state, so every answer is consistent in itself.
 ///
 /// A query is encoded by its position, and so is an [`Answer`]. Add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub enum Query {
     ListXattrs { ino: Ino },
     /// → [`Answer::Content`]
     Content { ino: Ino, offset: u64, length: u64 },
-    /// The next byte with data, or the next one without. → [`Answer::Offset`]
+    /// The next offset with data, or the next offset without data if `hole` is set. → [`Answer::Offset`]
     Seek { ino: Ino, offset: u64, hole: bool },
     /// `F_GETLK`: the first held lock that conflicts. → [`Answer::Lock`]
     TestLock { ino: Ino, session: SessionId, owner: LockOwner, range: LockRange, mode: LockMode },
@@ -64,13 +64,14 @@ pub enum Query {
     Path { ino: Ino },
     /// → [`Answer::Delegations`]
     Delegations,
-    /// The snapshots in which this directory is at or below `within`, oldest first. → [`Answer::Snapshots`]
+    /// The snapshots in which the directory `ino` is at or below `within`, oldest first. → [`Answer::Snapshots`]
     Snapshots { ino: Ino, within: Ino },
     /// → [`Answer::SnapshotSizes`]
     SnapshotSizes,
     /// → [`Answer::SnapshotSettings`]
     SnapshotSettings,
-    /// What differs below two directories, of which at least one is in a snapshot. → [`Answer::Differences`]
+    /// What differs below two directories, of which at least one is in a snapshot. `from` is where the list continues,
+    /// as in [`Differences::next`]. → [`Answer::Differences`]
     Differences { old: Ino, new: Ino, from: (Ino, u32) },
     /// → [`Answer::Losses`]
     Losses,
@@ -83,7 +84,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// The inode that it is about.
+    /// The inode that the query is about. `None` if the query names no single inode.
     pub fn inode_mut(&mut self) -> Option<&mut Ino> {
         match self {
             Query::Lookup { parent: ino, .. }
@@ -131,6 +132,7 @@ impl Query {
     }
 }
 
+/// The result of a [`Query`]. Each query says which variant it returns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     Attributes(Attributes),
@@ -141,16 +143,17 @@ pub enum Answer {
         end: u64,
     },
     Content(Content),
-    /// `None`: there is none (ENXIO).
+    /// `None`: there is no such offset (ENXIO).
     Offset(Option<u64>),
+    /// `None`: no lock conflicts.
     Lock(Option<LockHolder>),
     LockStanding(LockStatus),
     Usage(Usage),
-    /// Empty: there are no more.
+    /// An empty list means that there are no more sessions.
     Sessions(Vec<SessionEntry>),
     Locks {
         files: Vec<LockedFile>,
-        /// The answer may continue after this inode, also if it contains nothing. `None`: it is complete.
+        /// The inode after which the list may continue, even if `files` is empty. `None`: the list is complete.
         next: Option<Ino>,
     },
     Space(Space),
@@ -172,9 +175,11 @@ impl Answer {
         match &mut self {
             Answer::Attributes(found) => *found = change(*found),
             Answer::Directory { entries, .. } => {
-                entries.iter_mut().for_each(|entry| entry.attributes = change(entry.attributes))
+                for entry in entries {
+                    entry.attributes = change(entry.attributes);
+                }
             }
-            // The directory of each entry already has the number that it has in its own snapshot.
+            // These attributes stay: each of them already has the inode number that is valid in its own snapshot.
             Answer::Snapshots(_) => {}
             Answer::Bytes(_)
             | Answer::Content(_)
@@ -201,16 +206,18 @@ impl Answer {
 /// What a copy of an inode needs, beside its attributes and its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
-    /// All attributes with their values, as they can be set on the copy: the stored ones, its expiry and its default
-    /// expiry.
+    /// All extended attributes with their values, in the form in which they can be set on the copy: the stored
+    /// attributes, the expiry, the default expiry and the quota.
     pub xattrs: Vec<(Bytes, Bytes)>,
-    /// Of a directory: all that is below it counts as changed by this entry, because the directory was moved.
+    /// For a directory, the last entry that has moved it. Everything below the directory counts as changed by that
+    /// entry.
     pub moved: LogIndex,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryEntry {
     pub name: Name,
+    /// The position of the entry in listings of its directory.
     pub cookie: u64,
     pub attributes: Attributes,
 }
@@ -224,6 +231,7 @@ pub struct Content {
     pub pieces: Vec<Piece>,
 }
 
+/// A part of a [`Content`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Piece {
     Hole {
@@ -237,6 +245,7 @@ pub enum Piece {
     },
 }
 
+/// A lock, or a request for one, with its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockHolder {
     pub session: SessionId,
@@ -248,6 +257,7 @@ pub struct LockHolder {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockStatus {
+    /// `generation` is the fencing token of the lock.
     Held {
         generation: u64,
     },
@@ -268,7 +278,7 @@ pub struct Usage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEntry {
     pub session: SessionId,
-    /// From the client: its machine, process and purpose.
+    /// The client's description of its machine, process and purpose.
     pub label: String,
     /// Cluster time since its last request, in nanoseconds.
     pub idle_ns: u64,
@@ -280,15 +290,16 @@ pub struct SessionEntry {
     pub nameless: u32,
 }
 
+/// An inode with all its locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedFile {
     pub ino: Ino,
-    /// Some of its paths: those within the directory that was asked for. None if the file has no name, or only very
+    /// Some of the file's paths within the directory that was asked for. Empty if the file has no name, or only very
     /// long paths.
     pub paths: Vec<Bytes>,
     /// The number of all its names.
     pub names: u32,
-    /// First those that are held, then those that are waited for, in the order of the queue.
+    /// First the held locks, then the waiting requests in the order of their queue.
     pub locks: Vec<LockEntry>,
 }
 
@@ -299,7 +310,7 @@ pub struct LockEntry {
     pub standing: LockStatus,
 }
 
-/// The usage of the whole tree, and the space that quotas leave at one inode. `None`: no quota limits it.
+/// The usage of the whole tree, and the space that quotas leave at one inode. `None` means that no quota sets a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
     pub usage: Usage,
@@ -307,6 +318,7 @@ pub struct Space {
     pub files: Option<Allowance>,
 }
 
+/// A limit of a quota, and how much of the limit is unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowance {
     pub limit: u64,
@@ -317,7 +329,7 @@ pub struct Allowance {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaUse {
     pub ino: Ino,
-    /// From the root of the tree; `<inode N>` if it is too long.
+    /// The path from the root of the tree, or `<inode N>` if the path is too long.
     pub path: Bytes,
     pub quota: Quota,
     pub bytes: u64,

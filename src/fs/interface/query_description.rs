@@ -1,8 +1,11 @@
-//! All that is known of a query without answering it. No field has a default, so that a new query compiles only when it
-//! has answered every question.
+//! The properties of a query that are known without answering it.
 //!
-//! Two optimizations list the queries that they serve, and leave all others to the cluster: the cache of a mount
-//! (`State::dependencies`), and write-behind (`Shadow::answer`).
+//! Before a node answers a query, it must know whether the work may take long, how much memory to reserve, and which
+//! delegations to recall. [`Query::describe`] is one table with these properties. No property has a default, so a new
+//! query compiles only when all its properties are decided.
+//!
+//! Two optimizations have their own lists of the queries that they serve, and leave all other queries to the cluster:
+//! the cache of a mount (`State::dependencies`), and write-behind (`Shadow::answer`).
 
 use super::query::Query;
 use super::types::{Ino, Name};
@@ -15,6 +18,8 @@ use keelfs_base::limits::{
     SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, SNAPSHOTS_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 
+// Upper estimates of the sizes of answers and their parts, in bytes.
+
 /// One entry of a directory: a name of full length, and attributes.
 const ENTRY_BYTES: usize = 512;
 /// One item of another list, without its texts.
@@ -22,11 +27,13 @@ const ITEM_BYTES: usize = 100;
 const SESSION_BYTES: usize = SESSION_LABEL_BYTES_MAX + ITEM_BYTES;
 /// One quota: a path of full length, and numbers.
 const QUOTA_BYTES: usize = PATH_BYTES_MAX + 64;
-/// Whole answers.
+
+// The largest whole answers.
 const LOCKS_BYTES: usize = LOCK_ANSWER_PATH_BYTES_MAX + (LOCK_ANSWER_ENTRIES_MAX + LOCKS_PER_INODE_MAX) * ITEM_BYTES;
 const SNAPSHOTS_BYTES: usize = SNAPSHOTS_MAX * 2 * ENTRY_BYTES;
 const DIFFERENCES_BYTES: usize = DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * ITEM_BYTES;
 
+/// The properties of one query.
 pub(crate) struct QueryDescription<'a> {
     origin: Origin,
     cost: QueryCost,
@@ -37,7 +44,7 @@ pub(crate) struct QueryDescription<'a> {
 /// Which release has introduced a query.
 enum Origin {
     FirstRelease,
-    /// For every query that is added.
+    /// Every new query has this origin.
     LaterRelease,
 }
 
@@ -53,19 +60,24 @@ enum AnswerSize {
     AtMost(usize),
 }
 
-/// Whose queued changes the answer must contain. The node first recalls these inodes from a client that has borrowed them.
+/// The inodes whose queued changes the answer must contain. If a client has borrowed one of them, the node first
+/// recalls the delegation.
 pub(crate) enum Needs<'a> {
-    /// Also for what an operator needs most while such a client hangs, as the lists of locks and quotas.
+    /// The query recalls nothing. That includes the lists of locks and quotas, which an operator needs most while the
+    /// holder of a delegation hangs.
     Nothing,
     Inode(Ino),
+    /// The inode, and its parent directory.
     WithParent(Ino),
+    /// The inode at this name, or the directory if the name is free.
     Name(Ino, &'a Name),
+    /// The inodes at which the walk of this path turns back or ends.
     Path(&'a [u8]),
     /// The directory, and the entries in the answer.
     Listing(Ino),
 }
 
-/// Describe a query that exists since this release.
+/// One row of the table: the description of a query that exists since this release.
 fn since(origin: Origin, cost: QueryCost, size: AnswerSize, needs: Needs<'_>) -> QueryDescription<'_> {
     QueryDescription { origin, cost, size, needs }
 }
@@ -91,7 +103,8 @@ impl Query {
             }
             Query::Xattr { ino, .. } => since(FirstRelease, Cheap, AtMost(XATTR_VALUE_BYTES_MAX), Needs::Inode(*ino)),
             Query::ListXattrs { ino } => since(FirstRelease, Cheap, AtMost(XATTRS_BYTES_MAX), Needs::Inode(*ino)),
-            // Its answer is never sent.
+            // This answer needs no reserved memory, because it is never sent: the node reads the data that it points
+            // to.
             Query::Content { ino, .. } => since(FirstRelease, Costly, Small, Needs::Inode(*ino)),
             Query::Seek { ino, hole, .. } => {
                 let cost = if *hole { Costly } else { Cheap };
@@ -143,6 +156,7 @@ impl Query {
     }
 }
 
+/// The size of a list with as many items as the client asks for (`limit`), but at most `items_max`.
 fn list_bytes(limit: u32, items_max: usize, item_bytes: usize) -> usize {
     (limit as usize).min(items_max).saturating_mul(item_bytes)
 }

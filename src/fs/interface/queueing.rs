@@ -1,23 +1,31 @@
-//! Which commands a client that writes behind may queue, and what it must know of them. The client and the cluster both
-//! decide by this list. No field has a default.
+//! Which commands a client that writes behind may queue, and what it must know about them.
+//!
+//! The client reports success before the cluster has a queued command, so it may queue only commands whose result it
+//! can predict. For example, it can queue a `Write` to a borrowed file, but not a request that waits for a lock. The
+//! client and the cluster both decide by [`Command::queueing`]. No property has a default, so each new command needs a
+//! decision.
 
 use super::arguments::{NewNode, RenameMode};
 use super::command::Command;
 use super::types::{Ino, Location};
 
+/// The properties of a command that may be queued.
 pub(crate) struct Queueing<'a> {
-    /// It takes one of the inode numbers that were granted.
+    /// The command creates an inode, and so takes one of the inode numbers that were granted.
     pub creates: bool,
     pub versions: Versions<'a>,
-    /// It can need more of a quota than a delegation has reserved. So it is not queued below a quota.
+    /// The command can need more of a quota than a delegation has reserved, so it is not queued below a quota.
     pub may_exceed_reserve: bool,
     pub exception: Option<Exception<'a>>,
 }
 
-/// The file that may get a new version. A version is the index of an entry, so one entry has only one such file.
+/// The file to which a command may give a new version. A version is the index of an entry, so all commands in one entry
+/// together may have only one such file.
 pub(crate) enum Versions<'a> {
     Nothing,
+    /// The file that the command creates.
     NewFile,
+    /// The file whose content the command changes.
     Content(Ino),
     /// The file that is moved, if it replaces another one.
     Replacement {
@@ -26,13 +34,15 @@ pub(crate) enum Versions<'a> {
     },
 }
 
-/// When the command cannot be queued after all.
+/// A situation in which a command cannot be queued, although its kind can.
 pub(crate) enum Exception<'a> {
-    /// A directory is at this name. The client lacks the directories above, so it could not refuse a cycle.
+    /// The command would move a directory from this name. The client lacks the directories above, so it could not
+    /// refuse a cycle.
     Directory(&'a Location),
-    /// The file would have more names than a borrowed one may.
+    /// The file would get more names than a borrowed file may have.
     ManyNames(Ino),
-    /// The client has a scoped certificate. Its node must see a file without a name to let the client read it.
+    /// The client has a scoped certificate. Its node lets it read a file without a name only if the node has seen the
+    /// client use that file.
     ScopedCertificate,
 }
 
@@ -132,7 +142,8 @@ impl Command {
         })
     }
 
-    /// The file whose content a command changes that may be queued.
+    /// The file whose content this command changes. `None` if there is no such file, or if the command cannot be
+    /// queued.
     pub fn changed_content(&self) -> Option<Ino> {
         match self.queueing()?.versions {
             Versions::Content(ino) => Some(ino),
@@ -140,7 +151,7 @@ impl Command {
         }
     }
 
-    /// Whether a command that may be queued creates an inode.
+    /// Whether this command can be queued, and creates an inode.
     pub(crate) fn creates(&self) -> bool {
         self.queueing().is_some_and(|queueing| queueing.creates)
     }

@@ -13,6 +13,7 @@ pub type Outcome = Result<Reply, Refusal>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Done,
+    /// The session that `OpenSession` has opened.
     Session(SessionId),
     /// Attributes of the inode that was created, linked or changed, after the command.
     Attributes(Attributes),
@@ -22,16 +23,19 @@ pub enum Reply {
     Locked {
         generation: u64,
     },
+    /// The request for a lock is queued.
     Waiting,
     /// A new node id.
     Node(u64),
-    /// A transaction was executed by this entry. For each step, the version at the name that it has written or renamed
-    /// to, after all steps; otherwise 0.
+    /// The entry `index` has executed a transaction, or has taken a snapshot. `versions` has one item for each step of
+    /// a transaction: the final version at the name that the step has written or renamed to, or 0 if there is no such
+    /// file.
     Committed {
         index: LogIndex,
         versions: Vec<LogIndex>,
     },
-    /// A transaction has changed nothing. `position` counts its checks, and then its steps.
+    /// A transaction has failed, and has changed nothing. `position` is that of the check or step that has failed; the
+    /// checks are counted first.
     Aborted {
         position: u32,
         why: Refusal,
@@ -102,16 +106,17 @@ pub enum Refusal {
     TooManyOutstanding,
     #[error("not supported")]
     Unsupported,
-    /// Never returned by apply. A node returns it to a client whose key is limited to reading.
+    /// Never returned by apply. A node returns it to a client whose certificate is scoped to reading.
     #[error("the certificate of this client may only read")]
     ReadOnly,
     /// A directory has a quota, and the command would exceed it. Since format 5.
     #[error("a quota would be exceeded")]
     QuotaExceeded,
-    /// The request may be executed when it arrives again. No client gets this: its node waits. Since format 9.
+    /// The request needs a borrowed inode, and may be executed when it arrives again. No client gets this refusal: its
+    /// node waits for the end of the delegation. Since format 9.
     #[error("the inode is delegated to a client with write-behind")]
     Delegated(Blocked),
-    /// Since format 10.
+    /// No further snapshot can be taken. Since format 10.
     #[error("{0}")]
     NoSnapshot(Shortage),
     /// As `SessionEnded`, but no copy of the request has had a lasting effect. Only a session that has requested
@@ -120,8 +125,8 @@ pub enum Refusal {
     SessionEndedBefore,
 }
 
-/// Causes that are encoded as another variant, because released nodes and clients cannot decode a new one. A caller
-/// tells the cause by the command that it has sent, and must not show the variant's message.
+/// Refusals that reuse another variant, because released nodes and clients cannot decode a new variant. A caller
+/// recognizes them by the command that it has sent, and must not show the message of the reused variant.
 impl Refusal {
     /// An exchange or a merge of directories would take too long for one entry.
     pub const TOO_MUCH_WORK: Refusal = Refusal::TooManyLinks;

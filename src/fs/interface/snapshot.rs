@@ -1,7 +1,13 @@
 //! Snapshots of the tree, as plain data.
 //!
-//! Decision: an inode in a snapshot has a number of its own, which contains the snapshot's. So all queries, reads,
-//! caches and copies work there unchanged. Cost: a cluster that has created 2⁴² inodes takes no more snapshots.
+//! Decision: an inode in a snapshot has a number of its own, which contains the number of the snapshot. So all queries,
+//! reads, caches and copies work in snapshots unchanged. Cost: a cluster that has created 2⁴² inodes takes no more
+//! snapshots. Such a number has these bits:
+//!
+//! ```text
+//! bit 60   bits 42 to 59                bits 0 to 41
+//! 1        the number of the snapshot   the number of the inode in the live tree
+//! ```
 
 use super::types::{Attributes, ClusterTime, FileKind, Ino, LogIndex, Name, Timestamp};
 use bytes::Bytes;
@@ -19,35 +25,40 @@ pub(crate) const INODE_MASK: u64 = (1 << INODE_BITS) - 1;
 pub(crate) const NUMBER_MASK: u32 = (1 << 18) - 1;
 
 impl Ino {
-    /// No inode. All answers about snapshots depend on it, and all their commands touch it.
+    /// A number that no inode has. It stands for the snapshots in caches: all answers about snapshots depend on this
+    /// number, and all snapshot commands touch it.
     pub(crate) const SNAPSHOTS: Ino = Ino(0);
 
+    /// The number that this live inode has in the snapshot with this number.
     pub(crate) fn in_snapshot(self, number: u32) -> Ino {
         Ino(IN_SNAPSHOT | u64::from(number) << INODE_BITS | self.0)
     }
 
-    /// The number of the snapshot that this inode is in.
+    /// The number of the snapshot that this inode is in. `None` for an inode of the live tree.
     pub fn snapshot(self) -> Option<u32> {
-        (self.0 / IN_SNAPSHOT == 1).then_some((self.0 >> INODE_BITS) as u32 & NUMBER_MASK)
+        let is_in_snapshot = self.0 / IN_SNAPSHOT == 1;
+        let number = (self.0 >> INODE_BITS) as u32 & NUMBER_MASK;
+        is_in_snapshot.then_some(number)
     }
 
-    /// The number that it has, or had, in the live tree.
+    /// The number that this inode has, or had, in the live tree.
     pub fn live(self) -> Ino {
-        self.snapshot().map_or(self, |_| Ino(self.0 & INODE_MASK))
+        if self.snapshot().is_some() { Ino(self.0 & INODE_MASK) } else { self }
     }
 }
 
-/// Whether a snapshot or a schedule may have this name. It needs no escapes in tables and in the labels of metrics.
+/// Whether a snapshot or a schedule may have this name. A valid name needs no escapes in tables and in the labels of
+/// metrics.
 pub fn is_snapshot_name(name: &Name) -> bool {
     let is_plain = |c: char| !c.is_control() && !matches!(c, '"' | '\\');
     let is_valid = |text: &str| text.chars().all(is_plain) && !text.starts_with(['-', ' ']) && !text.ends_with(' ');
     str::from_utf8(name.as_bytes()).is_ok_and(is_valid)
 }
 
-/// Of clients, only root may send these.
+/// A change of the snapshots or their schedules. A client may send these commands only as root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotCommand {
-    /// The reply is `Committed`.
+    /// Take a snapshot. The reply is `Committed`.
     Create {
         name: Name,
         verdict: Verdict,
@@ -55,40 +66,44 @@ pub enum SnapshotCommand {
     Delete {
         name: Name,
     },
-    /// Add or change a schedule. A new one is due at once.
+    /// Add or change a schedule, which takes a snapshot every `every_ns` and keeps the newest `keep`. A new schedule is
+    /// due at once.
     Schedule {
         name: Name,
         every_ns: u64,
         keep: u32,
     },
-    /// Its snapshots stay.
+    /// Remove a schedule. Its snapshots stay.
     Unschedule {
         name: Name,
     },
     SetMemoryLimit {
         bytes: u64,
     },
-    /// Proposed by the leader. Has no effect unless the schedule is due.
+    /// Proposed by the leader: take the next snapshot of a schedule. Has no effect unless the schedule is due.
     RunSchedule {
         schedule: Name,
         name: Name,
         verdict: Verdict,
     },
-    /// Proposed by the leader while the disks are full: delete the scheduled snapshots up to this one, except the newest
-    /// of each schedule.
+    /// Proposed by the leader while the disks are full: delete the scheduled snapshots up to the index `through`,
+    /// except the newest of each schedule.
     GiveUp {
         through: LogIndex,
     },
 }
 
-/// Whether another snapshot fits into the memory and on the disks. The leader [fills it in](crate::State::fill_verdict):
-/// the answer needs a comparison of trees, for which all writers would wait if the entry made it.
+/// Whether another snapshot fits into the memory and on the disks. The leader [fills it in](crate::State::fill_verdict)
+/// before it proposes the command. The decision needs a comparison of trees, and all writers would wait for that
+/// comparison if it were made while the entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     #[default]
     Fits,
-    /// It fits without the scheduled snapshots up to this one, except the newest of each other schedule.
+    /// The snapshot fits after the scheduled snapshots up to this index are deleted. The newest snapshot of each other
+    /// schedule stays.
     FitsWithout(LogIndex),
+    /// The snapshot does not fit.
     Lacks(Shortage),
 }
 
@@ -110,12 +125,15 @@ pub struct EarlyDeletion {
     pub shortage: Shortage,
 }
 
+/// A rule by which the cluster takes snapshots at intervals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub every_ns: u64,
+    /// How many snapshots of this schedule are kept.
     pub keep: u32,
+    /// When the next snapshot is due.
     pub next: ClusterTime,
-    /// Why its last run has failed, or why its snapshots were given up since.
+    /// Why the last run has failed, or why snapshots of the schedule were deleted early since that run.
     pub failure: Option<Shortage>,
 }
 
@@ -123,14 +141,14 @@ pub struct Schedule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotEntry {
     pub name: Name,
-    /// The entry that has created it.
+    /// The entry that has taken the snapshot.
     pub index: LogIndex,
     pub time: Timestamp,
     pub schedule: Option<Name>,
     pub directory: Attributes,
 }
 
-/// What a snapshot has, and neither the newer ones nor the live tree.
+/// The size of what a snapshot contains, and neither a newer snapshot nor the live tree does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotSize {
     pub disk_bytes: u64,
@@ -143,23 +161,25 @@ pub struct SnapshotSettings {
     pub memory_bytes_max: u64,
 }
 
-/// Some names of the inodes that differ between two trees, in the order of these inodes.
+/// One page of the comparison of two trees: the names of the inodes that differ, in the order of the inodes' numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Differences {
     pub names: Vec<DifferingName>,
-    /// The inode with which the list continues, and how many of its names are done. `None`: it is complete.
+    /// The inode with which the next page begins, and how many of its names are listed already. `None`: this is the
+    /// last page.
     pub next: Option<(Ino, u32)>,
 }
 
+/// One name, in one of the two trees, of an inode that differs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferingName {
-    /// It is in the second tree.
+    /// Which tree this name is from: `true` for the new tree, `false` for the old one.
     pub is_new: bool,
-    /// The numbers are those of the live tree.
+    /// `ino` and `parent` are numbers of the live tree, even for a name in a snapshot.
     pub ino: Ino,
     pub parent: Ino,
     pub path: Bytes,
     pub kind: FileKind,
-    /// Equal for an inode and its restored copy. That of a directory does not depend on its entries.
+    /// A hash that is equal for an inode and its restored copy. The hash of a directory does not depend on its entries.
     pub fingerprint: u128,
 }

@@ -2,7 +2,8 @@
 //! their values.
 //!
 //! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call, so users type these values. Each
-//! attribute becomes one command. A name without the prefix is a stored attribute.
+//! attribute becomes one command: for example, setting `user.keelfs.ttl` to `30s` becomes `SetExpiry`. A name without
+//! the prefix is a stored attribute.
 //!
 //! Deliberately absent: clocks. A `ttl` remains a duration and `expires` a wall time until apply converts them to
 //! cluster time.
@@ -29,7 +30,8 @@ use bytes::Bytes;
 use keelfs_base::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use serde::Deserialize;
 
-/// The stored attributes of the root in which machines record their nightly backups. The name of the machine follows.
+/// The prefix of the root's stored attributes in which machines record their nightly backups. The name of the machine
+/// follows the prefix.
 #[doc(hidden)]
 pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 
@@ -55,7 +57,7 @@ pub enum Virtual {
 }
 
 impl Virtual {
-    /// By the name without the prefix. `None` for an unknown name.
+    /// The attribute with this name, which is given without the prefix. `None` for an unknown name.
     pub fn named(name: &[u8]) -> Option<Virtual> {
         Some(match name {
             b"version" => Virtual::Version,
@@ -120,7 +122,8 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         return Err(Refusal::XattrTooLarge);
     }
     let Some(short) = virtual_name(name) else {
-        let (name, value) = (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value));
+        let name = Bytes::copy_from_slice(name);
+        let value = Bytes::copy_from_slice(value);
         return Ok((Command::SetXattr { ino, name, value, mode }, Bytes::new()));
     };
     let command = match Virtual::named(short).ok_or(Refusal::Invalid)? {
@@ -128,18 +131,14 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         Virtual::ReplaceIf => Command::SetReplaceIf { ino, version: Some(parse_version(value)?) },
         Virtual::Ttl => Command::SetExpiry { ino, expiry: parse_ttl(value)? },
         Virtual::Expires => Command::SetExpiry { ino, expiry: parse_expires(value)? },
-        Virtual::DefaultTtl => match (strip_inside(value), strip_word(value, b"unchanged")) {
-            (Some(duration), _) => Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? },
-            (_, Some(duration)) => Command::SetUnchangedTtl { ino, ttl_ns: parse_duration_ns(duration)? },
-            _ => Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) },
-        },
+        Virtual::DefaultTtl => default_ttl(ino, value)?,
         Virtual::Ephemeral if value.trim_ascii().eq_ignore_ascii_case(b"session") => {
             Command::SetEphemeral { ino, ephemeral: true }
         }
         Virtual::Ephemeral => return Err(Refusal::Invalid),
         Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
         Virtual::Txn => Command::Transaction(Box::new(transaction(ino, value)?)),
-        // These two need the memory of a mount: see `Part` and `StagedCas`.
+        // These two are no single command: a mount collects their parts in its memory (see `Part` and `StagedCas`).
         Virtual::Stage | Virtual::CasStaged => return Err(Refusal::NotPermitted),
         Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
             return Err(Refusal::NotPermitted);
@@ -173,6 +172,18 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     }
 }
 
+/// Parse `DURATION inside`, `DURATION unchanged`, or a plain `DURATION`.
+fn default_ttl(ino: Ino, value: &[u8]) -> Result<Command, Refusal> {
+    if let Some(duration) = strip_inside(value) {
+        return Ok(Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? });
+    }
+    if let Some(duration) = strip_word(value, b"unchanged") {
+        return Ok(Command::SetUnchangedTtl { ino, ttl_ns: parse_duration_ns(duration)? });
+    }
+    let ttl_ns = parse_duration_ns(value)?;
+    Ok(Command::SetDefaultTtl { ino, ttl_ns: (ttl_ns > 0).then_some(ttl_ns) })
+}
+
 /// Parse `VERSION [ttl=DURATION]`, a newline, and the new content.
 fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal> {
     let (line, content) = first_line(value)?;
@@ -181,7 +192,8 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
     Ok((Command::Replace { ino, expected, expiry, length }, Bytes::copy_from_slice(content)))
 }
 
-/// The value of `stage`: `ID OFFSET`, a newline, and the next bytes of a content.
+/// One part of a large content for a compare-and-swap. It is the value of `stage`: `ID OFFSET`, a newline, and the next
+/// bytes of the content.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Part<'a> {
     pub id: &'a [u8],
@@ -197,7 +209,8 @@ impl Part<'_> {
     }
 }
 
-/// The value of `cas-staged`: `ID LENGTH VERSION [ttl=DURATION]`.
+/// A compare-and-swap whose content has arrived as [`Part`]s. It is the value of `cas-staged`:
+/// `ID LENGTH VERSION [ttl=DURATION]`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StagedCas<'a> {
     pub id: &'a [u8],
@@ -228,7 +241,8 @@ fn parse_condition(text: &[u8]) -> Result<(LogIndex, ExpiryChange), Refusal> {
 /// The first line, which must end in a newline, and the rest.
 fn first_line(value: &[u8]) -> Result<(&[u8], &[u8]), Refusal> {
     let (line, rest) = split_where(value, |b| b == b'\n');
-    Ok((line, rest.get(1..).ok_or(Refusal::Invalid)?))
+    let after_newline = rest.get(1..).ok_or(Refusal::Invalid)?;
+    Ok((line, after_newline))
 }
 
 /// The first word and the rest, both without white space around them.
@@ -247,20 +261,28 @@ enum Clause {
     Remove { rm: String },
 }
 
+/// Parse a JSON list of clauses, whose names are entries of the directory `parent`.
 fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
     let at = |name: String| Name::new(name.as_bytes()).map(|name| Location { parent, name }).or(Err(Refusal::Invalid));
-    let mut all = Transaction::default();
-    for item in serde_json::from_slice::<Vec<Clause>>(value).or(Err(Refusal::Invalid))? {
-        match item {
+    let clauses: Vec<Clause> = serde_json::from_slice(value).or(Err(Refusal::Invalid))?;
+
+    let mut checks = Vec::new();
+    let mut steps = Vec::new();
+    for clause in clauses {
+        match clause {
             Clause::Version { r#if, version } => {
-                all.checks.push(Check::Version { at: at(r#if)?, version: LogIndex(version) })
+                checks.push(Check::Version { at: at(r#if)?, version: LogIndex(version) })
             }
-            Clause::Token { r#if, token } => all.checks.push(Check::Token { at: at(r#if)?, token }),
-            Clause::Rename { mv, to } => all.steps.push(Step::Rename { from: at(mv)?, to: at(to)? }),
-            Clause::Remove { rm } => all.steps.push(Step::Remove { at: at(rm)? }),
+            Clause::Token { r#if, token } => checks.push(Check::Token { at: at(r#if)?, token }),
+            Clause::Rename { mv, to } => steps.push(Step::Rename { from: at(mv)?, to: at(to)? }),
+            Clause::Remove { rm } => steps.push(Step::Remove { at: at(rm)? }),
         }
     }
-    if all.checks.len().max(all.steps.len()) > TRANSACTION_STEPS_MAX { Err(Refusal::Invalid) } else { Ok(all) }
+
+    if checks.len().max(steps.len()) > TRANSACTION_STEPS_MAX {
+        return Err(Refusal::Invalid);
+    }
+    Ok(Transaction { checks, steps, spares: Vec::new() })
 }
 
 fn parse_version(text: &[u8]) -> Result<LogIndex, Refusal> {

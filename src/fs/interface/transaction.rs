@@ -1,28 +1,36 @@
 //! Transactions, as plain data: checks, and steps that are executed together or not at all.
+//!
+//! For example, a transaction checks that `config` has version 41, and then writes both `config` and `config.sum`. The
+//! new contents are uploaded before, as [pieces](crate::Command::Stage). `commands/transaction.rs` executes
+//! transactions.
 
 use super::types::{Ino, Location, LogIndex};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// All of them see the state before the first step.
+    /// The preconditions. All of them are evaluated before the first step.
     pub checks: Vec<Check>,
     pub steps: Vec<Step>,
-    /// Empty [pieces](crate::Command::Stage), which only supply versions.
+    /// Further pieces, which are empty. No two files may have the same version, so the changed files take over the
+    /// versions of the pieces. These pieces exist only to supply more versions.
     pub spares: Vec<Ino>,
 }
 
+/// A precondition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Check {
-    /// 0: the name is free.
+    /// The inode at the name has this version. Version 0 means that the name is free.
     Version { at: Location, version: LogIndex },
     /// The exclusive lock with this fencing token is still held on the file.
     Token { at: Location, token: u64 },
 }
 
+/// One change in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// As `Put`, with the content of these pieces. An ephemeral file is always a new one.
+    /// As `Put`, with the content of these pieces. With `is_ephemeral`, an existing file is not overwritten, but
+    /// replaced by a new inode.
     Write {
         at: Location,
         pieces: Vec<Ino>,
@@ -40,13 +48,13 @@ pub enum Step {
 }
 
 impl Step {
+    /// The one or two names that this step changes.
     pub fn locations(&self) -> impl Iterator<Item = &Location> {
-        match self {
-            Step::Write { at, .. } | Step::Remove { at } => [Some(at), None],
-            Step::Rename { from, to } => [Some(from), Some(to)],
-        }
-        .into_iter()
-        .flatten()
+        let (first, second) = match self {
+            Step::Write { at, .. } | Step::Remove { at } => (at, None),
+            Step::Rename { from, to } => (from, Some(to)),
+        };
+        [first].into_iter().chain(second)
     }
 
     /// The name at which this step leaves a file.
@@ -68,6 +76,7 @@ impl Transaction {
         written.chain(&self.spares).copied()
     }
 
+    /// The directory of each name in the checks and the steps.
     pub fn directories_mut(&mut self) -> Vec<&mut Ino> {
         let checked = self.checks.iter_mut().map(|(Check::Version { at, .. } | Check::Token { at, .. })| at);
         let changed = self.steps.iter_mut().flat_map(|step| match step {

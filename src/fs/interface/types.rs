@@ -13,7 +13,7 @@ pub const FORMAT: u32 = 17;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
-/// The first format in which the times of changes follow a clock that was set back.
+/// From this format on, the times of changes follow the leader's clock even when that clock is set far back.
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
 /// From this format on, a cluster can have witnesses.
 pub const WITNESSES_FORMAT: u32 = 14;
@@ -23,7 +23,8 @@ pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 pub(crate) const UPDATES_FORMAT: u32 = 15;
 /// From this format on, all leaders know that an idle cluster makes few entries.
 pub(crate) const IDLE_FORMAT: u32 = 15;
-/// From this format on, expiry can spare what is in use: files that change, and delegations.
+/// From this format on, a change can renew the deadline of a temporary file, and an expiry recalls a delegation with a
+/// cause of its own.
 pub(crate) const UNCHANGED_FORMAT: u32 = 16;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
@@ -62,7 +63,7 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
-    /// This time, and so many nanoseconds.
+    /// The time that is `ns` nanoseconds later.
     pub fn after(self, ns: u64) -> Timestamp {
         let later = std::time::Duration::from_nanos(ns.saturating_add(self.nanos.into()));
         Timestamp { seconds: self.seconds.saturating_add_unsigned(later.as_secs()), nanos: later.subsec_nanos() }
@@ -90,7 +91,8 @@ pub struct Name(NameBytes);
 /// The longest name that needs no allocation, in bytes. A [`Name`] then takes 24 bytes.
 const SHORT_NAME_BYTES_MAX: usize = 22;
 
-/// The length alone determines the variant, and unused bytes are zero, so equal names are equal here too.
+/// The storage of a [`Name`]. The length alone determines the variant, and unused bytes are zero, so the derived
+/// comparison and hash are correct.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum NameBytes {
     Short { length: u8, bytes: [u8; SHORT_NAME_BYTES_MAX] },
@@ -236,7 +238,7 @@ pub struct Attributes {
     pub change: LogIndex,
 }
 
-/// A violated invariant of the state: its number and the violation.
+/// A violated invariant of the state: its number, such as `I7`, and a description of the violation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invariant {number} is broken: {what}")]
 pub struct Broken {

@@ -11,8 +11,8 @@ use crate::interface::reply::Refusal;
 use std::time::UNIX_EPOCH;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// Numbers that can be meant as a Unix time: the years 2001 to 5138. Others are durations, years, dates, or
-/// milliseconds.
+/// The numbers that can be meant as a Unix time: the years 2001 to 5138. A user who gives another number probably means
+/// a duration, a year, a date, or milliseconds.
 const UNIX_TIMES: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
 /// The last second of the year 9999, which scripts use for "never".
 const UNIX_TIME_LAST: u64 = 253_402_300_799;
@@ -24,35 +24,57 @@ pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
     if let Some(seconds) = quantity(text, SECOND_NS) {
         return Ok(seconds);
     }
-    let (mut total, mut rest) = (0u64, text);
-    let (mut has_months, mut has_capitals) = (false, false);
+
+    let mut total_ns = 0_u64;
+    let mut has_months = false;
+    let mut has_capitals = false;
+    let mut rest = text;
+    // Each round reads a number, its unit, and the separators before the next number.
     loop {
-        let (number, remainder) = split_where(rest, |b| !is_numeric(b));
-        let (unit, remainder) = split_where(remainder.trim_ascii_start(), |b| b.is_ascii_digit() || is_separator(b));
+        let (number, after_number) = split_where(rest, |b| !is_numeric(b));
+        let (unit, after_unit) =
+            split_where(after_number.trim_ascii_start(), |b| b.is_ascii_digit() || is_separator(b));
         has_months |= unit == b"M";
         has_capitals |= unit != b"M" && unit.iter().any(u8::is_ascii_uppercase);
-        let part = time_unit_ns(unit).and_then(|unit_ns| quantity(number, unit_ns));
-        total = part.and_then(|ns| total.checked_add(ns)).ok_or(Refusal::Invalid)?;
-        rest = split_where(remainder, |b| !is_separator(b)).1;
+
+        let unit_ns = time_unit_ns(unit).ok_or(Refusal::Invalid)?;
+        let part_ns = quantity(number, unit_ns).ok_or(Refusal::Invalid)?;
+        total_ns = total_ns.checked_add(part_ns).ok_or(Refusal::Invalid)?;
+
+        (_, rest) = split_where(after_unit, |b| !is_separator(b));
         if rest.is_empty() {
-            // Who writes `1H30M` hardly means months.
-            return if has_months && has_capitals { Err(Refusal::Invalid) } else { Ok(total) };
+            break;
         }
     }
+
+    // `M` means months. But a user who writes `1H30M` probably means minutes, so that spelling is refused.
+    if has_months && has_capitals { Err(Refusal::Invalid) } else { Ok(total_ns) }
 }
 
 /// Parse a size to bytes. Examples: `4096`, `64K`, `4M` or `4 MiB` (multiples of 1024), `4MB` (of 1000).
 pub fn parse_size(text: &[u8]) -> Result<u64, Refusal> {
     let (number, unit) = split_where(text.trim_ascii(), |b| !is_numeric(b));
-    let unit = unit.trim_ascii_start().to_ascii_lowercase();
-    let (power, base) = match unit.as_slice() {
-        b"" | b"b" | b"byte" | b"bytes" => (b'b', 1_u64),
-        [power] | [power, b'i'] | [power, b'i', b'b'] if *power != b'b' => (*power, 1024),
-        [power, b'b'] if *power != b'b' => (*power, 1000),
-        _ => return Err(Refusal::Invalid),
+    let unit_bytes = size_unit_bytes(unit.trim_ascii_start()).ok_or(Refusal::Invalid)?;
+    quantity(number, unit_bytes).ok_or(Refusal::Invalid)
+}
+
+/// The number of bytes in a unit of size, which may have any letter case.
+fn size_unit_bytes(unit: &[u8]) -> Option<u64> {
+    let (prefix, base) = match unit.to_ascii_lowercase().as_slice() {
+        b"" | b"b" | b"byte" | b"bytes" => return Some(1),
+        [prefix] | [prefix, b'i'] | [prefix, b'i', b'b'] => (*prefix, 1024_u64),
+        [prefix, b'b'] => (*prefix, 1000),
+        _ => return None,
     };
-    let power = (0..).zip(b"bkmgtp").find(|(_, letter)| **letter == power);
-    power.and_then(|(power, _)| quantity(number, base.checked_pow(power)?)).ok_or(Refusal::Invalid)
+    let exponent = match prefix {
+        b'k' => 1,
+        b'm' => 2,
+        b'g' => 3,
+        b't' => 4,
+        b'p' => 5,
+        _ => return None,
+    };
+    base.checked_pow(exponent)
 }
 
 /// As in systemd, `m` is a minute and `M` a month. All other units may have any letter case.
@@ -76,11 +98,14 @@ fn time_unit_ns(unit: &[u8]) -> Option<u64> {
 /// `number` times `unit`, rounded up. The number may have up to nine decimal places.
 fn quantity(number: &[u8], unit: u64) -> Option<u64> {
     let (whole, fraction) = split_where(number, |b| b == b'.');
-    let whole = parse_decimal(whole).ok()?.checked_mul(unit)?;
-    let Some(fraction) = fraction.strip_prefix(b".") else { return Some(whole) };
-    let scale = 10u128.checked_pow(u32::try_from(fraction.len()).ok().filter(|digits| *digits <= 9)?)?;
-    let part = u128::from(parse_decimal(fraction).ok()?).checked_mul(unit.into())?.div_ceil(scale);
-    whole.checked_add(u64::try_from(part).ok()?)
+    let whole_part = parse_decimal(whole).ok()?.checked_mul(unit)?;
+    let Some(decimals) = fraction.strip_prefix(b".") else { return Some(whole_part) };
+
+    let places = u32::try_from(decimals.len()).ok().filter(|places| *places <= 9)?;
+    let numerator = u128::from(parse_decimal(decimals).ok()?);
+    let denominator = 10_u128.checked_pow(places)?;
+    let fractional_part = numerator.checked_mul(unit.into())?.div_ceil(denominator);
+    whole_part.checked_add(u64::try_from(fractional_part).ok()?)
 }
 
 fn is_numeric(b: u8) -> bool {
@@ -120,46 +145,55 @@ pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     Ok(if inside.is_some() { ExpiryChange::InsideAt { unix_seconds } } else { ExpiryChange::At { unix_seconds } })
 }
 
-/// The value before the word `inside`. `None`: that is not the last word.
+/// The text before the final word `inside`. `None` if the text does not end with that word.
 pub fn strip_inside(text: &[u8]) -> Option<&[u8]> {
     strip_word(text, b"inside")
 }
 
+/// The text before the final word `last`, which may have any letter case. `None` if the text does not end with that
+/// word.
 pub(super) fn strip_word<'a>(text: &'a [u8], last: &[u8]) -> Option<&'a [u8]> {
     let text = text.trim_ascii();
-    let (value, word) = text.split_at_checked(text.iter().rposition(u8::is_ascii_whitespace)?)?;
+    let last_space = text.iter().rposition(u8::is_ascii_whitespace)?;
+    let (value, word) = text.split_at_checked(last_space)?;
     word.trim_ascii().eq_ignore_ascii_case(last).then(|| value.trim_ascii())
 }
 
-/// Parse `SIZE`, `files=COUNT`, or both.
+/// Parse `SIZE`, `files=COUNT`, or both in any order. A limit of 0 means no limit.
 pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
     const FILES: &[u8] = b"files";
+    let limit = |number: u64| (number > 0).then_some(number);
+
     let text = text.to_ascii_lowercase();
-    let (size, files) = match text.windows(FILES.len()).position(|word| word == FILES) {
-        None => (text.clone(), None),
-        Some(at) => {
-            let (before, setting) = text.split_at(at);
-            let count = value_of(FILES, setting).ok_or(Refusal::Invalid)?;
-            let (count, after) = split_where(count, |b| !b.is_ascii_alphanumeric() && b != b'.');
-            let size = match (without_separators(before), without_separators(after)) {
-                (size, b"") => size,
-                // Not `files=100,000`.
-                (b"", size)
-                    if after.first().is_some_and(|b| is_separator(*b)) && !size.iter().all(u8::is_ascii_digit) =>
-                {
-                    size
-                }
-                (b"", size) if after.starts_with(b" ") && !size.starts_with(b"0") && size.len() > 3 => size,
-                _ => return Err(Refusal::Invalid),
-            };
-            (size.to_vec(), Some(parse_count(count)?))
-        }
+    let Some(position) = text.windows(FILES.len()).position(|word| word == FILES) else {
+        return Ok(Quota { bytes: limit(parse_size(&text)?), files: None });
     };
-    let bytes = (!size.is_empty() || files.is_none()).then(|| parse_size(&size)).transpose()?;
-    Ok(Quota { bytes: bytes.filter(|limit| *limit > 0), files: files.filter(|limit| *limit > 0) })
+
+    let (before, setting) = text.split_at(position);
+    let value = value_of(FILES, setting).ok_or(Refusal::Invalid)?;
+    let (count, after) = split_where(value, |b| !b.is_ascii_alphanumeric() && b != b'.');
+    let size = match (without_separators(before), without_separators(after)) {
+        (size, b"") => size,
+        (b"", size) if is_size_after_count(after) => size,
+        _ => return Err(Refusal::Invalid),
+    };
+
+    let files = limit(parse_count(count)?);
+    let bytes = if size.is_empty() { None } else { limit(parse_size(size)?) };
+    Ok(Quota { bytes, files })
 }
 
-/// A number in lower case. As in setquota(8), `k` is a thousand; `ki` is 1024.
+/// Whether the text after `files=COUNT` is a size. It might instead be more digits of the count, as in `files=100,000`
+/// or `files=1 500`.
+fn is_size_after_count(after: &[u8]) -> bool {
+    let size = without_separators(after);
+    let is_separated = after.first().is_some_and(|b| is_separator(*b));
+    let is_only_digits = size.iter().all(u8::is_ascii_digit);
+    let may_be_digit_group = !after.starts_with(b" ") || size.starts_with(b"0") || size.len() <= 3;
+    is_separated && !(is_only_digits && may_be_digit_group)
+}
+
+/// Parse a number of files, whose suffix must be in lower case. As in setquota(8), `k` is a thousand; `ki` is 1024.
 fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
     match text.last() {
         Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i') => parse_size(&[text, b"b"].concat()),
@@ -167,13 +201,14 @@ fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
     }
 }
 
-/// What follows `KEY=`.
+/// The text after `KEY=`. `None` if the setting does not begin with this key and an equals sign.
 pub(super) fn value_of<'a>(key: &[u8], setting: &'a [u8]) -> Option<&'a [u8]> {
     let (start, rest) = setting.trim_ascii_start().split_at_checked(key.len())?;
     let value = rest.trim_ascii_start().strip_prefix(b"=")?;
     start.eq_ignore_ascii_case(key).then(|| value.trim_ascii_start())
 }
 
+/// The text without white space around it, and without one comma at its start or else at its end.
 fn without_separators(text: &[u8]) -> &[u8] {
     let text = text.trim_ascii();
     text.strip_prefix(b",").or_else(|| text.strip_suffix(b",")).unwrap_or(text).trim_ascii()
@@ -181,8 +216,8 @@ fn without_separators(text: &[u8]) -> &[u8] {
 
 /// A quota as [`set_attribute`](super::syntax::set_attribute) accepts it.
 pub fn quota_text(quota: Quota) -> String {
-    let (bytes, files) =
-        (quota.bytes.map(|limit| limit.to_string()), quota.files.map(|limit| format!("files={limit}")));
+    let bytes = quota.bytes.map(|limit| limit.to_string());
+    let files = quota.files.map(|limit| format!("files={limit}"));
     bytes.into_iter().chain(files).collect::<Vec<_>>().join(" ")
 }
 
@@ -212,13 +247,17 @@ fn parse_time(text: &[u8]) -> Option<i64> {
     let (time, zone) = split_where(rest.trim_ascii_start(), |b| !is_numeric(b) && b != b':' && b != b',');
     let time: Vec<u8> = time.iter().map(|b| if *b == b',' { b'.' } else { *b }).collect();
     let seconds: &[u8] = if time.len() == "18:00".len() { b":00" } else { b"" };
-    parse_utc(&[date, b"T", &time, seconds].concat())?.checked_sub(parse_zone(zone.trim_ascii())?)
+
+    let as_if_utc = parse_utc(&[date, b"T", &time, seconds].concat())?;
+    as_if_utc.checked_sub(parse_zone(zone.trim_ascii())?)
 }
 
-/// Years 1970 to 9999.
+/// Parse `2027-12-25T18:00:00` as UTC to Unix seconds, rounded up. The year must be between 1970 and 9999.
 fn parse_utc(text: &[u8]) -> Option<i64> {
-    let since = humantime::parse_rfc3339_weak(std::str::from_utf8(text).ok()?).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    i64::try_from(since.as_secs()).ok()?.checked_add(i64::from(since.subsec_nanos() > 0))
+    let time = humantime::parse_rfc3339_weak(std::str::from_utf8(text).ok()?).ok()?;
+    let since_epoch = time.duration_since(UNIX_EPOCH).ok()?;
+    let has_fraction = since_epoch.subsec_nanos() > 0;
+    i64::try_from(since_epoch.as_secs()).ok()?.checked_add(i64::from(has_fraction))
 }
 
 /// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones have several
@@ -232,7 +271,8 @@ fn parse_zone(zone: &[u8]) -> Option<i64> {
         }
         _ => return None,
     };
-    let (hours, minutes) = (parse_decimal(&hours).ok()?, parse_decimal(&minutes).ok()?);
+    let hours = parse_decimal(&hours).ok()?;
+    let minutes = parse_decimal(&minutes).ok()?;
     if hours > 23 || minutes > 59 {
         return None;
     }

@@ -1,5 +1,8 @@
-//! Which clients change what, and which mounts still use deleted files. Both are for people, and no command depends on
-//! them.
+//! Which clients change what, and which mounts still use deleted files. Both reports are for people, and no command
+//! depends on them.
+//!
+//! The state counts no changes. Instead, a node reads the latest requests from its log, and [`State::activity`] sums
+//! them up by client and by path.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -14,55 +17,54 @@ use std::collections::BTreeMap;
 
 /// In a ranking, a change counts as much as so many bytes.
 const CHANGE_BYTES: u64 = 4096;
-/// Mounts before 0.7.0 show only by this part of their label.
+/// Mounts before 0.7.0 do not register, and are recognized only by this part of their label.
 const MOUNT_LABEL: &str = ", mount ";
 
 impl State {
     /// Sum up requests that were made within `ns` nanoseconds.
     pub fn activity(&self, requests: &[Request], ns: u64) -> Activity {
-        let mut by_inode = BTreeMap::<(SessionId, Ino), Load>::new();
-        for request in requests.iter().filter(|request| request.session != SessionId(0)) {
-            for command in commands_in(&request.command) {
-                let load = Load { changes: 1, bytes: command.body_length() };
-                if let Some(ino) = subject(command) {
-                    by_inode.entry((request.session, ino)).or_default().add(load);
-                }
-            }
-        }
         let mut by_session: BTreeMap<SessionId, Load> = self.mounts().map(|id| (id, Load::default())).collect();
         let mut by_path = BTreeMap::<(SessionId, Option<Bytes>), Load>::new();
-        for ((session, ino), load) in by_inode {
+        for ((session, ino), load) in loads_by_inode(requests) {
             let path = self.path_to(ino).map(|path| if path.is_empty() { "/".into() } else { path.into() });
             by_session.entry(session).or_default().add(load);
             by_path.entry((session, path)).or_default().add(load);
         }
-        let client = |(session, load)| {
-            let label = self.session_label(session).unwrap_or_default().into();
-            ClientActivity { session, label, kind: self.kind_of_client(session), load }
-        };
-        let path = |((session, path), load)| PathActivity { path, session, load };
-        let clients = busiest(by_session, ACTIVE_CLIENTS_MAX).map(client).collect();
-        Activity { ns, clients, paths: busiest(by_path, ACTIVE_PATHS_MAX).map(path).collect() }
+
+        let clients =
+            busiest(by_session, ACTIVE_CLIENTS_MAX).map(|(session, load)| self.client_activity(session, load));
+        let paths =
+            busiest(by_path, ACTIVE_PATHS_MAX).map(|((session, path), load)| PathActivity { path, session, load });
+        Activity { ns, clients: clients.collect(), paths: paths.collect() }
     }
 
-    /// The labels of the mounts that may have a file open which was deleted at this place. A mount holds each deleted
-    /// file until it has answered that it does not use the file.
-    pub fn users_of_deleted(&self, place: &DeletedFilesFilter) -> Vec<String> {
+    fn client_activity(&self, session: SessionId, load: Load) -> ClientActivity {
+        let label = self.session_label(session).unwrap_or_default().into();
+        ClientActivity { session, label, kind: self.kind_of_client(session), load }
+    }
+
+    /// The labels of the mounts that may still have a deleted file open which the filter selects. A mount holds each
+    /// deleted file until it has reported that it does not use the file.
+    pub fn users_of_deleted(&self, filter: &DeletedFilesFilter) -> Vec<String> {
         let is_user = |session: &SessionId| {
-            let mut orphans = self.holds_of(*session, Ino(0)).take(ORPHANS_EXAMINED_MAX);
-            orphans.any(|orphan| self.was_at(orphan, place))
+            let mut orphans = self.holds_of(*session).take(ORPHANS_EXAMINED_MAX);
+            orphans.any(|orphan| self.is_selected(orphan, filter))
         };
         let users = self.mounts().filter(is_user).take(ACTIVE_CLIENTS_MAX);
         users.filter_map(|session| self.session_label(session).map(String::from)).collect()
     }
 
-    fn was_at(&self, orphan: Ino, place: &DeletedFilesFilter) -> bool {
+    fn is_selected(&self, orphan: Ino, filter: &DeletedFilesFilter) -> bool {
         // The orphan, the deleted directories above it, and the first directory that still exists.
         let chain: Vec<Ino> = [orphan].into_iter().chain(self.last_parents.above(orphan)).collect();
-        let [.., outermost, existing] = chain[..] else { return false };
-        let is_directory = outermost != orphan || self.directory(orphan).is_ok();
-        (is_directory && place.directories_in == Some(existing))
-            || chain.into_iter().chain(self.derived.upwards(existing)).any(|ino| place.within.contains(&ino))
+        let [.., topmost_deleted, existing] = chain[..] else { return false };
+
+        let topmost_is_directory = topmost_deleted != orphan || self.directory(orphan).is_ok();
+        if topmost_is_directory && filter.directories_in == Some(existing) {
+            return true;
+        }
+        let mut at_and_above = chain.into_iter().chain(self.derived.upwards(existing));
+        at_and_above.any(|ino| filter.within.contains(&ino))
     }
 
     fn mounts(&self) -> impl Iterator<Item = SessionId> + '_ {
@@ -73,15 +75,13 @@ impl State {
         if let Some(profile) = self.outages.mounts.get(&session) {
             return ClientKind::Mount(profile.clone());
         }
-        match self.sessions.get(&session) {
-            Some(session) if session.label.contains(MOUNT_LABEL) => {
-                if self.format >= OUTAGES_FORMAT {
-                    ClientKind::OldMount
-                } else {
-                    ClientKind::UnknownMount
-                }
-            }
-            _ => ClientKind::Other,
+        let has_mount_label = self.sessions.get(&session).is_some_and(|found| found.label.contains(MOUNT_LABEL));
+        if !has_mount_label {
+            ClientKind::Other
+        } else if self.format >= OUTAGES_FORMAT {
+            ClientKind::OldMount
+        } else {
+            ClientKind::UnknownMount
         }
     }
 }
@@ -93,7 +93,21 @@ impl Load {
     }
 }
 
-/// One entry of a mount with write-behind has many commands.
+/// Sum up the requests of clients by their session and their [`subject`].
+fn loads_by_inode(requests: &[Request]) -> BTreeMap<(SessionId, Ino), Load> {
+    let mut loads = BTreeMap::<(SessionId, Ino), Load>::new();
+    for request in requests.iter().filter(|request| request.session != SessionId(0)) {
+        for command in commands_in(&request.command) {
+            if let Some(ino) = subject(command) {
+                let load = Load { changes: 1, bytes: command.body_length() };
+                loads.entry((request.session, ino)).or_default().add(load);
+            }
+        }
+    }
+    loads
+}
+
+/// The commands of the changes in a write-behind entry, or else the command itself.
 fn commands_in(command: &Command) -> Vec<&Command> {
     match command {
         Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) => {
@@ -103,9 +117,10 @@ fn commands_in(command: &Command) -> Vec<&Command> {
     }
 }
 
-/// The file that a command changes or locks, or the directory whose entries it changes. `None`: it changes no file.
+/// The file that a command changes or locks, or the directory whose entries it changes. `None` if it changes no file.
 fn subject(command: &Command) -> Option<Ino> {
-    // The contents of a transaction have no file yet.
+    // The contents of a transaction have no file yet. No inode has the number 0, so they count as a file without a
+    // name.
     if matches!(command, Command::Stage { .. }) {
         return Some(Ino(0));
     }
@@ -119,6 +134,7 @@ fn subject(command: &Command) -> Option<Ino> {
     })
 }
 
+/// The `count` items with the highest loads, the highest first.
 fn busiest<K>(loads: BTreeMap<K, Load>, count: usize) -> impl Iterator<Item = (K, Load)> {
     let mut loads: Vec<_> = loads.into_iter().collect();
     loads.sort_by_key(|(_, load)| Reverse(load.changes.saturating_mul(CHANGE_BYTES).saturating_add(load.bytes)));

@@ -1,7 +1,10 @@
-//! Execution of queries.
+//! Answering queries: the dispatch of all queries, and the reads of names, attributes and contents.
+//!
+//! The state has no data of files. So the answer to a read is a list of pieces, such as "a hole of 100 bytes, and then
+//! 50 bytes of the body of entry 41". The node reads those bytes from its log.
 
 use crate::state::State;
-use crate::state::inode::{Inode, InodeKind};
+use crate::state::inode::InodeKind;
 use crate::{
     Answer, Attributes, Content, DirectoryEntry, HOLE_BLOCK_BYTES, Ino, LockHolder, Name, Piece, Query, Refusal, syntax,
 };
@@ -10,6 +13,7 @@ use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 
 impl State {
+    /// Answer a query from this state. A query about an inode in a snapshot is answered from the tree of that snapshot.
     pub fn answer(&self, query: &Query) -> Result<Answer, Refusal> {
         if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
             return self.answer_in_snapshot(ino, query, State::answer);
@@ -23,7 +27,7 @@ impl State {
             Query::SnapshotSettings => Ok(Answer::SnapshotSettings(self.snapshot_settings())),
             Query::Differences { old, new, from } => self.differences(*old, *new, *from).map(Answer::Differences),
             Query::Lookup { parent, name } => self.lookup(*parent, name).map(Answer::Attributes),
-            Query::Resolve { path } => self.attributes(self.resolve(path)?).map(Answer::Attributes),
+            Query::Resolve { path } => self.resolve(Ino::ROOT, path).map(Answer::Attributes),
             Query::Attributes { ino } => self.attributes(*ino).map(Answer::Attributes),
             Query::Parent { ino } => self.parent_attributes(*ino).map(Answer::Attributes),
             Query::ReadLink { ino } => self.read_link(*ino).map(Answer::Bytes),
@@ -32,7 +36,10 @@ impl State {
             Query::ListXattrs { ino } => self.list_xattrs(*ino).map(Answer::Bytes),
             Query::Content { ino, offset, length } => self.content(*ino, *offset, *length).map(Answer::Content),
             Query::Seek { ino, offset, hole: false } => self.next_data(*ino, *offset).map(Answer::Offset),
-            Query::Seek { ino, offset, hole: true } => self.next_hole(*ino, *offset, 1).map(Answer::Offset),
+            Query::Seek { ino, offset, hole: true } => {
+                let block_bytes = 1;
+                self.next_hole(*ino, *offset, block_bytes).map(Answer::Offset)
+            }
             Query::EmptyBlock { ino, offset } => self.next_hole(*ino, *offset, HOLE_BLOCK_BYTES).map(Answer::Offset),
             Query::TestLock { ino, session, owner, range, mode } => {
                 self.inode(*ino)?;
@@ -62,19 +69,23 @@ impl State {
         self.attributes(self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino)
     }
 
-    /// As in POSIX paths: empty components and `.` are ignored, and the parent of the root is the root.
-    fn resolve(&self, path: &[u8]) -> Result<Ino, Refusal> {
-        path.split(|byte| *byte == b'/').try_fold(Ino::ROOT, |at, component| {
+    /// Walk a path from the directory `root`. As in POSIX paths, empty components and `.` are ignored, and the parent
+    /// of the root is the root.
+    pub(super) fn resolve(&self, root: Ino, path: &[u8]) -> Result<Attributes, Refusal> {
+        let mut at = root;
+        for component in path.split(|byte| *byte == b'/') {
             self.directory(at)?;
-            match component {
-                b"" | b"." => Ok(at),
-                b".." => self.parent_of(at).ok_or(Refusal::NoSuchName),
+            at = match component {
+                b"" | b"." => at,
+                b".." if at == root => at,
+                b".." => self.parent_of(at).ok_or(Refusal::NoSuchName)?,
                 _ => {
                     let name = Name::new(component).map_err(|_| Refusal::Invalid)?;
-                    Ok(self.dentry(at, &name).ok_or(Refusal::NoSuchName)?.ino)
+                    self.dentry(at, &name).ok_or(Refusal::NoSuchName)?.ino
                 }
-            }
-        })
+            };
+        }
+        self.attributes(at)
     }
 
     fn parent_attributes(&self, ino: Ino) -> Result<Attributes, Refusal> {
@@ -110,7 +121,7 @@ impl State {
     fn xattr(&self, ino: Ino, name: &Bytes) -> Result<Bytes, Refusal> {
         let inode = self.inode(ino)?;
         match syntax::virtual_name(name) {
-            Some(part) => self.virtual_attribute(ino, inode, part),
+            Some(short_name) => self.virtual_attribute(ino, inode, short_name),
             None => self.xattrs.get(&(ino, name.clone())).cloned().ok_or(Refusal::NoSuchXattr),
         }
     }
@@ -123,41 +134,43 @@ impl State {
 
     // --- contents
 
-    /// A regular file and its size.
-    fn readable(&self, ino: Ino) -> Result<(&Inode, u64), Refusal> {
-        let inode = self.file(ino)?;
-        Ok((inode, inode.size()))
-    }
-
     fn content(&self, ino: Ino, offset: u64, length: u64) -> Result<Content, Refusal> {
-        let (inode, size) = self.readable(ino)?;
+        let inode = self.file(ino)?;
+        let size = inode.size();
         let end = offset.saturating_add(length).min(size);
+
         let mut pieces = Vec::new();
+        // The pieces so far cover the range up to this offset.
         let mut at = offset.min(end);
         for (start, extent) in self.extents_within(ino, at, end) {
-            let Some((start, part)) = extent.clip(start, at, end) else { continue };
-            push_hole(&mut pieces, start.saturating_sub(at));
+            let Some((part_start, part)) = extent.clip(start, at, end) else { continue };
+            push_hole(&mut pieces, part_start.saturating_sub(at));
             pieces.push(Piece::Body { index: part.index, offset: part.offset, length: part.length });
-            at = part.end(start);
+            at = part.end(part_start);
         }
         push_hole(&mut pieces, end.saturating_sub(at));
         Ok(Content { version: inode.version, size, pieces })
     }
 
+    /// `SEEK_DATA`: the first offset from `offset` on that has data.
     fn next_data(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Refusal> {
-        let (_, size) = self.readable(ino)?;
+        let size = self.file(ino)?.size();
         Ok(self.extents_within(ino, offset, size).next().map(|(start, _)| start.max(offset)))
     }
 
-    /// A hole consists of whole blocks. The end of the file counts as one.
+    /// `SEEK_HOLE`: the first offset from `offset` on that is in a block of `block_bytes` without any data. The end of
+    /// the file counts as a hole. `None` if `offset` is not within the file.
     fn next_hole(&self, ino: Ino, offset: u64, block_bytes: u64) -> Result<Option<u64>, Refusal> {
-        let (inode, size) = self.readable(ino)?;
+        let inode = self.file(ino)?;
+        let size = inode.size();
         if offset >= size {
             return Ok(None);
         }
         if inode.allocated() == size {
             return Ok(Some(size));
         }
+
+        // Begin with the block that contains `offset`, and skip each block that an extent reaches into.
         let mut block = offset.saturating_sub(offset.checked_rem(block_bytes).unwrap_or(0));
         for (start, extent) in self.extents_within(ino, block, size) {
             if start >= block.saturating_add(block_bytes) {

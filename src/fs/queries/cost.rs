@@ -1,4 +1,7 @@
-//! Which commands are cheap to apply. A node applies these on the thread that also sends its heartbeats.
+//! Which commands are cheap to apply.
+//!
+//! A node applies cheap commands on the thread that also sends its heartbeats, and all others on another thread. The
+//! cost often depends on the state: for example, a write is cheap unless it replaces many extents.
 
 use crate::interface::description::Cost;
 use crate::state::State;
@@ -22,7 +25,7 @@ impl State {
         }
         match command.describe().cost {
             Cost::Cheap => false,
-            Cost::Extents(ino, from, length) => self.has_many_extents(ino, from, length),
+            Cost::Extents { ino, offset, length } => self.has_many_extents(ino, offset, length),
             Cost::ExtentsAt(parent, name) => {
                 self.dentry(parent, name).is_some_and(|old| self.has_many_extents(old.ino, 0, u64::MAX))
             }

@@ -1,4 +1,8 @@
-//! Which queries must wait, because their answer may lack changes that a client has queued.
+//! Which queries must wait for a delegation, and the lists of delegations and losses for operators.
+//!
+//! A client that writes behind has changes that the state lacks. For example, mount A has borrowed a file and has
+//! queued a write, and mount B asks for the size of the file. An answer from the state would be stale. So B's node
+//! first asks [`State::blockers`], recalls A's delegation, and answers when A has returned it.
 
 use crate::interface::query_description::Needs;
 use crate::state::State;
@@ -9,7 +13,8 @@ use crate::{
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// The delegations that must end before this query is answered. That of `holder`, who asks, does not count.
+    /// The delegations that must end before this query is answered. `holder` is the session of the client that asks;
+    /// its own delegation does not count.
     pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
         self.blockers_within(Ino::ROOT, query, holder)
     }
@@ -19,16 +24,22 @@ impl State {
         self.blockers(query, holder).first().copied()
     }
 
+    /// As [`State::blockers`], for a client whose paths begin at the directory `root`.
     pub(super) fn blockers_within(&self, root: Ino, query: &Query, holder: SessionId) -> Vec<Blocked> {
-        let all = &self.delegations;
+        let delegations = &self.delegations;
         let mut blockers = Vec::new();
-        if all.active.iter().any(|(id, _)| *id != holder) && !bugs::is_enabled(Bug::ReadWithoutRecall) {
-            let held = |ino| all.blocked(all.holder(ino).filter(|id| *id != holder)?, Cause::Inode(ino));
-            blockers.extend(self.needed_by(root, query).into_iter().filter_map(held));
+        let has_other_holders = delegations.active.iter().any(|(session, _)| *session != holder);
+        if has_other_holders && !bugs::is_enabled(Bug::ReadWithoutRecall) {
+            for ino in self.needed_by(root, query) {
+                if let Some(other) = delegations.holder(ino).filter(|session| *session != holder) {
+                    blockers.extend(delegations.blocked(other, Cause::Inode(ino)));
+                }
+            }
         }
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }
+
         blockers.sort_by_key(|blocked| blocked.delegation);
         blockers.dedup_by_key(|blocked| blocked.delegation);
         blockers
@@ -40,7 +51,8 @@ impl State {
             Needs::Nothing => Vec::new(),
             Needs::WithParent(ino) if ino != root => [ino].into_iter().chain(self.parent_of(ino)).collect(),
             Needs::Inode(ino) | Needs::WithParent(ino) => vec![ino],
-            // A queued change of a name holds the inode at it.
+            // A client can queue a change of an existing name only if it also holds the inode at that name. So the
+            // directory is needed only if the name is free.
             Needs::Name(parent, name) => vec![self.dentry(parent, name).map_or(parent, |found| found.ino)],
             Needs::Path(path) => self.deepest_on(root, path),
             Needs::Listing(ino) => {
@@ -53,9 +65,11 @@ impl State {
         }
     }
 
-    /// Where the walk of a path turns back or ends. A queue cannot move or remove the directories above these.
+    /// The inodes at which the walk of a path turns back with `..`, or ends. The directories above these need no
+    /// recall, because no queued change can move or remove them.
     fn deepest_on(&self, root: Ino, path: &[u8]) -> Vec<Ino> {
-        let (mut at, mut deepest) = (root, Vec::new());
+        let mut deepest = Vec::new();
+        let mut at = root;
         for component in path.split(|byte| *byte == b'/').filter(|component| !matches!(*component, b"" | b".")) {
             let next = if component == b".." {
                 deepest.push(at);
@@ -70,7 +84,8 @@ impl State {
         deepest
     }
 
-    /// When a session last ended with a delegation, and so perhaps with queued changes. Zero: not lately.
+    /// When a delegation last ended without being returned, and so perhaps with queued changes. Zero if no such end is
+    /// on record.
     pub fn last_abandoned(&self) -> Timestamp {
         self.recorded_losses().map(|loss| loss.time).fold(self.delegations.abandoned, Timestamp::max)
     }
@@ -84,7 +99,8 @@ impl State {
         self.delegations.active.iter().map(|(session, _)| *session).filter(|session| self.is_overdue(*session))
     }
 
-    /// The recorded losses, and those that overdue holders may still have. Oldest first.
+    /// The recorded losses, and the losses that would be recorded if the sessions of overdue holders ended now. Oldest
+    /// first.
     pub(super) fn losses(&self) -> Vec<Loss> {
         let threatened = self.overdue_holders().filter_map(|session| self.loss_of(session, LossCause::Silent));
         let mut losses: Vec<Loss> = self.recorded_losses().cloned().chain(threatened).collect();
@@ -92,7 +108,7 @@ impl State {
         losses
     }
 
-    /// The delegations whose holders have sent a request within this time.
+    /// The delegations whose holders have renewed their sessions within the last `ns` nanoseconds.
     pub fn delegations_heard_within(&self, ns: u64) -> Vec<LogIndex> {
         let since = self.cluster.0.saturating_sub(ns);
         let is_heard = |id| self.sessions.get(id).is_some_and(|session| session.last_seen.0 >= since);
@@ -103,6 +119,7 @@ impl State {
         let all = self.delegations.active.iter().filter_map(|(session, delegation)| {
             let held: Vec<Ino> = self.delegations.held_by(*session).collect();
             let cause = delegation.recalled.filter(|_| delegation.is_awaited());
+            // A client that waits for no single inode is shown as waiting for the root.
             let awaited = cause.map(|cause| if let Cause::Inode(ino) = cause { ino } else { Ino::ROOT });
             let path = |ino| self.path_of(ino).into();
             Some(DelegationEntry {

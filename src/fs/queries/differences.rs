@@ -1,4 +1,8 @@
-//! The names of all inodes that differ between two trees. The work grows with the changes, not with the trees.
+//! The comparison of two trees, of which at least one is a snapshot.
+//!
+//! The answer lists the names of all inodes that differ, in both trees. For example, after `mv a b` it has one inode,
+//! with the name `/a` in the old tree and `/b` in the new one. The trees share their unchanged items, so the work grows
+//! with the changes, and not with the trees.
 
 use crate::state::State;
 use crate::state::hash::hash_of;
@@ -7,74 +11,109 @@ use crate::{Differences, DifferingName, Ino, Name, Refusal};
 use itertools::Itertools;
 use keelfs_base::limits::{DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_STEPS_MAX, PATH_BYTES_MAX};
 
+/// One of the two compared trees.
+#[derive(Clone, Copy)]
+struct Side<'a> {
+    tree: &'a State,
+    /// The compared directory, by its number in the live tree.
+    top: Ino,
+    is_new: bool,
+}
+
 impl State {
+    /// One page of the differences below two directories. `from` is where the page begins: an inode, and the position
+    /// among the names of that inode.
     pub(super) fn differences(&self, old_top: Ino, new_top: Ino, from: (Ino, u32)) -> Result<Differences, Refusal> {
-        let old = self.tree_of(old_top)?;
-        let new = self.tree_of(new_top)?;
-        let changed = old.inodes.diff(&new.inodes, Some(from.0)).map(|(ino, ..)| *ino);
-        // An exchange of entries moves inodes without changing them.
-        let moved = old.derived.links.diff(&new.derived.links, Some((from.0, Ino(0), 0))).map(|(link, ..)| link.0);
-        let is_transient =
-            |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
-        let inodes = changed.merge(moved).dedup().filter(|ino| !(is_transient(old, *ino) && is_transient(new, *ino)));
-        let mut names = inodes.flat_map(|ino| {
-            let is_in_both = old.linked_inode(ino).is_ok() && new.linked_inode(ino).is_ok();
-            let names = |tree, top: Ino, is_new| State::names_within(tree, top.live(), ino, (is_new, is_in_both));
-            let both = names(old, old_top, false).chain(names(new, new_top, true));
-            (0..).map(move |position| (ino, position)).zip(both).filter(|(at, _)| *at >= from)
+        let old = Side { tree: self.tree_of(old_top)?, top: old_top.live(), is_new: false };
+        let new = Side { tree: self.tree_of(new_top)?, top: new_top.live(), is_new: true };
+        let (first_ino, _) = from;
+
+        // Each name of each differing inode is one step, even if the name is outside the compared directories.
+        let mut steps = differing_inodes(old.tree, new.tree, first_ino).flat_map(|ino| {
+            let is_in_both = old.tree.linked_inode(ino).is_ok() && new.tree.linked_inode(ino).is_ok();
+            let names = old.names_of(ino, is_in_both).chain(new.names_of(ino, is_in_both));
+            let positions = (0..).map(move |position| (ino, position));
+            positions.zip(names).filter(|(position, _)| *position >= from)
         });
-        let mut found = Vec::new();
-        let mut bytes = 0_usize;
-        for name in names.by_ref().take(DIFFERENCES_ANSWER_STEPS_MAX).filter_map(|(_, name)| name) {
-            bytes = bytes.saturating_add(name.path.len());
-            found.push(name);
-            if bytes >= DIFFERENCES_ANSWER_PATH_BYTES_MAX {
+
+        let mut names = Vec::new();
+        let mut path_bytes = 0_usize;
+        for name in steps.by_ref().take(DIFFERENCES_ANSWER_STEPS_MAX).filter_map(|(_, name)| name) {
+            path_bytes = path_bytes.saturating_add(name.path.len());
+            names.push(name);
+            if path_bytes >= DIFFERENCES_ANSWER_PATH_BYTES_MAX {
                 break;
             }
         }
-        Ok(Differences { names: found, next: names.next().map(|(at, _)| at) })
+        let next = steps.next().map(|(position, _)| position);
+        Ok(Differences { names, next })
     }
 
-    /// One item for each name of an inode. `None`: it lies outside `top`.
-    fn names_within(
-        &self,
-        top: Ino,
-        ino: Ino,
-        (is_new, is_in_both): (bool, bool),
-    ) -> impl Iterator<Item = Option<DifferingName>> {
-        self.inode(ino).into_iter().flat_map(move |inode| {
-            let kind = inode.file_kind();
-            let fingerprint = self.fingerprint(ino, inode, is_in_both);
-            let below =
-                self.links_of(ino).map(move |(parent, name)| Some((parent, self.path_below(top, parent, name)?)));
-            let places = (ino == top).then(|| Some((top, b"/".to_vec()))).into_iter().chain(below);
-            places.map(move |place| {
-                place.map(|(parent, path)| DifferingName { is_new, ino, parent, path: path.into(), kind, fingerprint })
-            })
-        })
-    }
-
-    /// A path that is too long begins with `<inode N>`.
+    /// The path of a name in the directory `at`, beginning at `top`. `None` if the name is not below `top`. A path that
+    /// is too long begins with `<inode N>` instead.
     fn path_below(&self, top: Ino, mut at: Ino, name: Name) -> Option<Vec<u8>> {
         let mut path = [b"/", name.as_bytes()].concat();
         while at != top {
             if path.len() > PATH_BYTES_MAX {
                 return self.is_ancestor_or_self(top, at).then(|| [format!("/<inode {}>", at.0).into(), path].concat());
             }
-            let (parent, name) = self.links_of(at).next()?;
-            path = [b"/", name.as_bytes(), &path].concat();
+            let (parent, directory_name) = self.links_of(at).next()?;
+            path = [b"/", directory_name.as_bytes(), &path].concat();
             at = parent;
         }
         Some(path)
     }
 
+    /// A hash by which the client compares an inode in one tree with an inode in the other. `is_in_both` says that this
+    /// very inode has a name in both trees.
     fn fingerprint(&self, ino: Ino, inode: &Inode, is_in_both: bool) -> u128 {
         let content = match &inode.kind {
             InodeKind::Directory { default_ttl_ns, .. } => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
-            // One changed byte must not cost a visit of a million extents.
+            // The version suffices to compare an inode with itself. One changed byte must not cost a visit of a million
+            // extents.
             _ if is_in_both => hash_of(&(inode.version, inode.mtime)),
             kind => hash_of(&(kind, inode.mtime, self.data_fingerprint(ino))),
         };
         hash_of(&(content, inode.mode, inode.uid, inode.gid, inode.is_lasting(), self.xattrs_of(ino).collect_vec()))
     }
+}
+
+impl<'a> Side<'a> {
+    /// One item for each name of an inode in this tree: `None` if the name is outside the compared directory. That
+    /// directory itself has a further item, with the path `/`.
+    fn names_of(self, ino: Ino, is_in_both: bool) -> impl Iterator<Item = Option<DifferingName>> + 'a {
+        let Side { tree, top, is_new } = self;
+        tree.inode(ino).into_iter().flat_map(move |inode| {
+            let kind = inode.file_kind();
+            let fingerprint = tree.fingerprint(ino, inode, is_in_both);
+            let named = move |parent, path: Vec<u8>| DifferingName {
+                is_new,
+                ino,
+                parent,
+                path: path.into(),
+                kind,
+                fingerprint,
+            };
+
+            let as_top = (ino == top).then(|| named(top, b"/".to_vec()));
+            let links = tree.links_of(ino).map(move |(parent, name)| {
+                let path = tree.path_below(top, parent, name)?;
+                Some(named(parent, path))
+            });
+            as_top.into_iter().map(Some).chain(links)
+        })
+    }
+}
+
+/// The inodes from `first` on that differ between two trees, in order. Inodes that expire or are ephemeral in both
+/// trees are left out, because snapshots do not show them.
+fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iterator<Item = Ino> + 'a {
+    let changed = old.inodes.diff(&new.inodes, Some(first)).map(|(ino, ..)| *ino);
+    // An exchange of entries moves inodes without changing them, so their names are compared too.
+    let first_link = (first, Ino(0), 0);
+    let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
+
+    let is_transient =
+        |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
+    changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))
 }

@@ -16,8 +16,9 @@ use keelfs_base::limits::{
 
 /// The most paths of one file in an answer.
 const PATHS_MAX: usize = 4;
-/// The most names of one file that are examined, and the most directories above each.
+/// The most names of one file that are examined.
 const NAMES_MAX: usize = 100;
+/// The most names in one path that are examined. A path with more would be too long.
 const LEVELS_MAX: usize = PATH_BYTES_MAX / 2;
 /// The longest path in an answer, in bytes. Programs cannot use longer ones either (`PATH_MAX`).
 const PATH_BYTES_MAX: usize = SYMLINK_BYTES_MAX;
@@ -37,8 +38,9 @@ impl Tally {
     }
 }
 
-/// The paths of an inode that lead through a directory.
-struct Found {
+/// The result of a search for the paths of an inode within a directory.
+struct PathsWithin {
+    /// The inode is within the directory, even if none of its paths can be shown.
     is_within: bool,
     paths: Vec<Bytes>,
 }
@@ -66,11 +68,12 @@ impl State {
     pub(super) fn list_locks(&self, under: Ino, after: Ino, limit: u32) -> Result<Answer, Refusal> {
         self.inode(under)?;
         let limit = (limit as usize).clamp(1, LOCK_ANSWER_ENTRIES_MAX);
-        let (mut files, mut tally) = (Vec::new(), Tally::default());
+        let mut files = Vec::new();
+        let mut tally = Tally::default();
         let Some(first) = after.0.checked_add(1) else { return Ok(Answer::Locks { files, next: None }) };
         for (ino, locks) in self.locks.from(Ino(first)) {
             tally.steps = tally.steps.saturating_add(1);
-            // Others have only a generation.
+            // An inode whose locks were all released keeps an item here, for its last fencing token.
             if !locks.held().is_empty() || !locks.waiting().is_empty() {
                 files.extend(self.locked_file(ino, locks, under, &mut tally));
             }
@@ -81,45 +84,52 @@ impl State {
         Ok(Answer::Locks { files, next: None })
     }
 
-    /// `None`: the file is not within `under`.
+    /// The item of the answer for one inode. `None` if the inode is not within `under`.
     fn locked_file(&self, ino: Ino, locks: &InodeLocks, under: Ino, tally: &mut Tally) -> Option<LockedFile> {
-        let Found { is_within, paths } = self.paths_within(ino, under, tally);
+        let PathsWithin { is_within, paths } = self.paths_within(ino, under, tally);
         if !is_within {
             return None;
         }
-        let held = locks.held().iter();
-        let held =
-            held.map(|held| LockEntry { lock: held.lock, standing: LockStatus::Held { generation: held.generation } });
+
+        let held = locks
+            .held()
+            .iter()
+            .map(|held| LockEntry { lock: held.lock, standing: LockStatus::Held { generation: held.generation } });
         let waiting = locks.waiting().iter().map(|lock| LockEntry { lock: *lock, standing: LockStatus::Waiting });
-        let locks: Vec<LockEntry> = held.chain(waiting).collect();
-        tally.locks = tally.locks.saturating_add(locks.len());
+        let entries: Vec<LockEntry> = held.chain(waiting).collect();
+        tally.locks = tally.locks.saturating_add(entries.len());
         tally.path_bytes = paths.iter().fold(tally.path_bytes, |sum, path| sum.saturating_add(path.len()));
+
         let inode = self.inode(ino).ok()?;
         let names = if inode.is_directory() { u32::from(inode.is_linked()) } else { inode.nlink };
-        Some(LockedFile { ino, paths, names, locks })
+        Some(LockedFile { ino, paths, names, locks: entries })
     }
 
-    /// An inode is within itself and within the root, also without a name.
-    fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> Found {
-        let mut found = Found { is_within: ino == under || under == Ino::ROOT, paths: Vec::new() };
+    /// Find the paths of an inode that lead through the directory `under`. Every inode is within itself and within the
+    /// root, even without a name.
+    fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> PathsWithin {
+        let mut found = PathsWithin { is_within: ino == under || under == Ino::ROOT, paths: Vec::new() };
         if ino == Ino::ROOT {
             found.paths.push(Bytes::from_static(b"/"));
             return found;
         }
         for (parent, name) in self.links_of(ino).take(NAMES_MAX) {
+            // Walk up to the root, and see whether the walk passes `under`.
             let mut names = vec![name];
             let mut at = parent;
             let mut is_within = found.is_within || at == under;
             while at != Ino::ROOT && names.len() < LEVELS_MAX {
-                let Some((above, name)) = self.links_of(at).next() else { break };
-                names.push(name);
+                let Some((above, directory_name)) = self.links_of(at).next() else { break };
+                names.push(directory_name);
                 at = above;
                 is_within |= at == under;
             }
             tally.steps = tally.steps.saturating_add(names.len());
             found.is_within |= is_within;
+
             let path = names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
-            if is_within && at == Ino::ROOT && path.len() <= PATH_BYTES_MAX && found.paths.len() < PATHS_MAX {
+            let is_usable = at == Ino::ROOT && path.len() <= PATH_BYTES_MAX;
+            if is_within && is_usable && found.paths.len() < PATHS_MAX {
                 found.paths.push(path);
             }
         }
@@ -127,6 +137,7 @@ impl State {
     }
 }
 
+/// The number of files, but at most [`SESSION_FILES_COUNTED_MAX`].
 fn count(files: impl Iterator) -> u32 {
     u32::try_from(files.take(SESSION_FILES_COUNTED_MAX).count()).unwrap_or(u32::MAX)
 }

@@ -8,19 +8,18 @@ impl State {
     /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a
     /// file without a name as `<inode N>`. A file that only snapshots have is named in the newest one. O(n) in extents.
     pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
-        let snapshots = self
-            .snapshots
-            .all()
-            .iter()
-            .rev()
-            .map(|snapshot| (format!("/.snapshots/{}", snapshot.record.name), &*snapshot.tree));
-        let mut trees = [(String::new(), self)].into_iter().chain(snapshots);
-        let Some((top, tree)) = trees.find(|(_, tree)| tree.derived.bodies.contains_key(&index)) else {
+        // Each tree with the prefix of its paths, newest first.
+        let snapshots = self.snapshots.all().iter().rev();
+        let snapshot_trees =
+            snapshots.map(|snapshot| (format!("/.snapshots/{}", snapshot.record.name), &*snapshot.tree));
+        let mut trees = [(String::new(), self)].into_iter().chain(snapshot_trees);
+        let Some((prefix, tree)) = trees.find(|(_, tree)| tree.derived.bodies.contains_key(&index)) else {
             return Vec::new();
         };
-        let inodes = tree.extents.iter().filter(|(_, extent)| extent.index == index).map(|((ino, _), _)| *ino);
-        let inodes: BTreeSet<Ino> = inodes.collect();
-        inodes.into_iter().take(count).map(|ino| [top.as_bytes(), &tree.path_of(ino)].concat()).collect()
+
+        let extents = tree.extents.iter().filter(|(_, extent)| extent.index == index);
+        let files: BTreeSet<Ino> = extents.map(|((ino, _), _)| *ino).collect();
+        files.into_iter().take(count).map(|ino| [prefix.as_bytes(), &tree.path_of(ino)].concat()).collect()
     }
 
     /// One path of an inode; `<inode N>` if it has no name, or the path is too long.

@@ -1,8 +1,14 @@
 //! What snapshots keep in memory and on disk, and which of them must go when that is too much.
 //!
-//! All nodes would run out of memory together. So the *charge* of a snapshot follows from the items in which it differs
-//! from the next newer tree, and is the same on all nodes. It is an upper estimate of the runs that were copied: a
-//! change counts with the items before it, up to one run.
+//! A snapshot shares its maps with the next newer tree. It costs memory only where the two differ, because a change
+//! copies the [run](crate::state::packed_map) of items around the changed one. It costs disk space for the bodies that
+//! the live tree no longer uses.
+//!
+//! All nodes would run out of memory together, so they need one limit. Measured memory differs between nodes, so each
+//! snapshot has a *charge* instead, which follows from the items in which it differs from the next newer tree. The
+//! charge is an upper estimate of the copied runs: each difference counts with the items since the previous difference,
+//! up to one run. For example, 100 changes of neighbouring files count as at most one run and 99 items, and 100
+//! scattered changes as 100 runs.
 
 use crate::state::State;
 use crate::state::hashed_map::HashedMap;
@@ -18,47 +24,62 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// The charge for one item, with its share of the indexes and of the nodes above its run.
 const ITEM_BYTES: u64 = 256;
-/// The charge for the count of a body's used bytes.
+/// The charge for one item in the index of bodies, which counts the used bytes of each body.
 const COUNT_BYTES: u64 = 24;
-/// The log frees smaller bodies only when much of their segment is dead, so many more of them must go.
+/// The log frees smaller bodies only when much of their segment is unused, so many more of them must go.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 
-/// The length of a body, which only the log knows. `None`: the body counts as far as it is used.
+/// Returns the length of a body, which only the log knows. With `None`, the body counts up to its last used byte.
 type Lengths<'a> = &'a dyn Fn(LogIndex) -> Option<u32>;
 
+/// A body that only snapshots use. The order is by `newest_snapshot` first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct KeptBody {
+    /// The index of the newest snapshot that uses the body.
+    newest_snapshot: LogIndex,
+    bytes: u64,
+}
+
 impl State {
+    /// As [`State::snapshot_sizes_with`], without the lengths of bodies.
     pub fn snapshot_sizes(&self) -> BTreeMap<LogIndex, SnapshotSize> {
         self.snapshot_sizes_with(&|_| None)
     }
 
+    /// The size of each snapshot, by its index. A body counts for the newest snapshot that uses it.
     pub fn snapshot_sizes_with(&self, lengths: Lengths) -> BTreeMap<LogIndex, SnapshotSize> {
-        let size = |memory_bytes| SnapshotSize { memory_bytes, disk_bytes: 0 };
-        let mut sizes: BTreeMap<_, _> = self.charges().map(|(index, charge)| (index, size(charge))).collect();
-        for (snapshot, bytes) in self.kept_bodies(lengths).into_values() {
-            sizes.entry(snapshot).and_modify(|size| size.disk_bytes = size.disk_bytes.saturating_add(bytes));
+        let in_memory = |memory_bytes| SnapshotSize { memory_bytes, disk_bytes: 0 };
+        let mut sizes: BTreeMap<_, _> = self.charges().map(|(index, charge)| (index, in_memory(charge))).collect();
+        for body in self.kept_bodies(lengths).into_values() {
+            if let Some(size) = sizes.get_mut(&body.newest_snapshot) {
+                size.disk_bytes = size.disk_bytes.saturating_add(body.bytes);
+            }
         }
         sizes
     }
 
-    /// The deleted data in the newest snapshot of each schedule. Other snapshots may have the same data.
+    /// For the newest snapshot of each schedule, the bytes of its data that the live tree no longer uses. Other
+    /// snapshots may have the same data.
     pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
         let spared = self.spared_snapshots(None);
         let kept = self.kept_bodies(lengths);
         let bytes_in = |tree: &State| {
-            let bodies = kept.iter().filter(|(body, _)| tree.derived.bodies.contains_key(body));
-            bodies.map(|(_, (_, bytes))| *bytes).fold(0, u64::saturating_add)
+            let bodies = kept.iter().filter(|(index, _)| tree.derived.bodies.contains_key(index));
+            bodies.map(|(_, body)| body.bytes).fold(0, u64::saturating_add)
         };
         let snapshots = self.snapshots.all().iter().filter(|snapshot| spared.contains(&snapshot.record.index));
         snapshots.map(|snapshot| (snapshot.record.index, bytes_in(&snapshot.tree))).collect()
     }
 
-    /// What rewrites may add to the charges. The last quarter of the limit is left to the changes of clients.
+    /// How much defragmentation may still add to the charges. The last quarter of the limit is left to the changes of
+    /// clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
         let limit = self.snapshots.counters.memory_bytes_max;
-        self.charges().map(|(_, charge)| charge).fold(limit.saturating_sub(limit / 4), u64::saturating_sub)
+        let usable = limit.saturating_sub(limit / 4);
+        usable.saturating_sub(self.total_charge())
     }
 
-    /// About how much a rewrite adds to them.
+    /// About how much a rewrite adds to the charges.
     pub fn charge_of(&self, rewrite: &Rewrite) -> u64 {
         match rewrite.extents.iter().filter(|extent| self.is_in_snapshot(extent.index)).count() {
             0 => 0,
@@ -73,19 +94,23 @@ impl State {
             SnapshotCommand::RunSchedule { schedule, verdict, .. } => (Some(&*schedule), verdict),
             _ => return,
         };
-        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { self.clone().make_room(running) };
+        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { self.clone().memory_verdict(running) };
     }
 
+    /// Find out which snapshots must go so that the charges keep their limit, by deleting them from this clone of the
+    /// state. `running` is the schedule that takes the next snapshot, if any.
+    ///
     /// The newest snapshot always stays. It is largest when it is needed most: after the whole tree was deleted.
-    fn make_room(mut self, running: Option<&Name>) -> Verdict {
+    fn memory_verdict(mut self, running: Option<&Name>) -> Verdict {
         if let Some(schedule) = running {
             self.snapshots.rotate(schedule);
         }
         let spared = self.snapshots.newest_of_schedules(running);
         let mut verdict = Verdict::Fits;
         let limit = self.snapshots.counters.memory_bytes_max;
-        while self.charges().map(|(_, charge)| charge).fold(0, u64::saturating_add) > limit {
-            let expendable = self.snapshots.records().rev().skip(1).filter(|record| record.is_expendable(&spared));
+        while self.total_charge() > limit {
+            let all_but_newest = self.snapshots.records().rev().skip(1);
+            let expendable = all_but_newest.filter(|record| record.is_expendable(&spared));
             let Some(oldest) = expendable.map(|record| record.index).min() else {
                 return Verdict::Lacks(Shortage::Memory);
             };
@@ -95,45 +120,58 @@ impl State {
         verdict
     }
 
-    /// What a leader proposes while the disks are full: the fewest of the oldest scheduled snapshots that make space
-    /// for a write. `None`: their loss would be in vain.
+    /// As [`State::deletion_for_full_disks_with`], without the lengths of bodies.
     pub fn deletion_for_full_disks(&self) -> Option<SnapshotCommand> {
         self.deletion_for_full_disks_with(&|_| None)
     }
 
+    /// The command that a leader proposes while the disks are full. It deletes the oldest scheduled snapshots, and only
+    /// as many as make space for one write. `None` if even deleting all that may go would not make that space.
     pub fn deletion_for_full_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
         let spared = self.snapshots.newest_of_schedules(None);
         let staying: Vec<&Snapshot> =
             self.snapshots.all().iter().filter(|snapshot| !snapshot.record.is_expendable(&spared)).collect();
         let stays = |body: &LogIndex| staying.iter().any(|snapshot| snapshot.tree.derived.bodies.contains_key(body));
-        let mut freed: Vec<_> =
-            self.kept_bodies(lengths).into_iter().filter(|(body, _)| !stays(body)).map(|(_, kept)| kept).collect();
-        freed.sort_unstable();
+
+        // A body is freed with the newest snapshot that uses it, so the bodies are sorted by that snapshot.
+        let kept = self.kept_bodies(lengths).into_iter();
+        let mut freeable: Vec<KeptBody> = kept.filter(|(index, _)| !stays(index)).map(|(_, body)| body).collect();
+        freeable.sort_unstable();
+
         let mut missing = BODY_BYTES_MAX as u64;
-        for (through, bytes) in freed {
+        for KeptBody { newest_snapshot, bytes } in freeable {
             let gain = if bytes < SMALL_BODY_BYTES { bytes / 16 } else { bytes };
             missing = missing.saturating_sub(gain);
             if missing == 0 {
-                return Some(SnapshotCommand::GiveUp { through });
+                return Some(SnapshotCommand::GiveUp { through: newest_snapshot });
             }
         }
         None
     }
 
-    /// The bodies that only snapshots have: the newest of these, and the length of the body.
-    fn kept_bodies(&self, lengths: Lengths) -> BTreeMap<LogIndex, (LogIndex, u64)> {
+    /// The bodies that only snapshots use, by the index of their entry.
+    fn kept_bodies(&self, lengths: Lengths) -> BTreeMap<LogIndex, KeptBody> {
         let mut kept = BTreeMap::new();
+        // The newest snapshot comes first.
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let extents = tree.extents.diff(&newer.extents, None).filter_map(|(_, old, _)| old);
             for extent in extents.filter(|extent| !self.derived.bodies.contains_key(&extent.index)) {
-                let whole = || (record.index, lengths(extent.index).map_or(0, u64::from));
-                let (_, bytes) = kept.entry(extent.index).or_insert_with(whole);
-                *bytes = extent.end(extent.offset.into()).max(*bytes);
+                let body = kept.entry(extent.index).or_insert_with(|| KeptBody {
+                    newest_snapshot: record.index,
+                    bytes: lengths(extent.index).map_or(0, u64::from),
+                });
+                let end_in_body = extent.end(extent.offset.into());
+                body.bytes = body.bytes.max(end_in_body);
             }
         }
         kept
     }
 
+    fn total_charge(&self) -> u64 {
+        self.charges().map(|(_, charge)| charge).fold(0, u64::saturating_add)
+    }
+
+    /// The index and the charge of each snapshot, newest first.
     fn charges(&self) -> impl Iterator<Item = (LogIndex, u64)> {
         self.with_newer_trees().map(|(Snapshot { record, tree, charge }, newer)| {
             let count = || tree.charge_against(newer);
@@ -143,50 +181,57 @@ impl State {
         })
     }
 
+    /// The charge of this snapshot's tree, if `newer` is the next newer tree.
     fn charge_against(&self, newer: &State) -> u64 {
-        // A copy that has come and gone is no difference, but it has changed the counts of its bodies twice.
+        // A copy of a file that was made and deleted between the two trees leaves no difference. But it has changed the
+        // counts of its bodies, and so has copied runs of the index of bodies.
         let shared = newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
-        let counts = shared.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
-        let charges = [
-            counts.saturating_mul(COUNT_BYTES),
-            charge(&self.inodes, &newer.inodes, |(_, old, new)| old.map_or(0, |old| beside_inode(old, new))),
-            charge(&self.dentries, &newer.dentries, |((_, name), old, _)| {
-                old.map_or(0, |_| name.as_bytes().len() as u64)
-            }),
-            // Extents are small.
-            charge(&self.extents, &newer.extents, |_| 0) / 2,
-            charge(&self.xattrs, &newer.xattrs, |((_, name), old, _)| {
-                old.map(Bytes::len).map_or(0, |value| value.saturating_add(name.len()) as u64)
-            }),
-            charge(&self.corrections, &newer.corrections, |_| 0) / 2,
-            charge(&self.quotas, &newer.quotas, |_| 0),
-        ];
-        charges.into_iter().fold(0, u64::saturating_add)
+        let copied_counts = shared.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
+        let bodies = copied_counts.saturating_mul(COUNT_BYTES);
+
+        let inodes =
+            charge(&self.inodes, &newer.inodes, |(_, old, new)| old.map_or(0, |old| inode_extra_bytes(old, new)));
+        let dentries = charge(&self.dentries, &newer.dentries, |((_, name), old, _)| {
+            old.map_or(0, |_| name.as_bytes().len() as u64)
+        });
+        let xattrs = charge(&self.xattrs, &newer.xattrs, |((_, name), old, _)| {
+            old.map(Bytes::len).map_or(0, |value_bytes| value_bytes.saturating_add(name.len()) as u64)
+        });
+        let quotas = charge(&self.quotas, &newer.quotas, |_| 0);
+        // Extents and corrections are small, and count half.
+        let extents = charge(&self.extents, &newer.extents, |_| 0) / 2;
+        let corrections = charge(&self.corrections, &newer.corrections, |_| 0) / 2;
+
+        [bodies, inodes, dentries, xattrs, quotas, extents, corrections].into_iter().fold(0, u64::saturating_add)
     }
 }
 
-/// `beside`: the bytes that a difference keeps outside its run.
+/// The charge for the differences in one map. `extra_bytes` returns the memory that a difference keeps outside its run,
+/// such as the value of an attribute.
 fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
     old: &HashedMap<K, V>,
     new: &HashedMap<K, V>,
-    beside: impl Fn(Difference<K, V>) -> u64,
+    extra_bytes: impl Fn(Difference<K, V>) -> u64,
 ) -> u64 {
     let mut total = 0_u64;
-    let mut after = Unbounded;
+    let mut after_previous = Unbounded;
     for difference @ (key, ..) in old.diff(new, None) {
-        let items = old.range((after, Included(key))).take(RUN_ITEMS_MAX).count() as u64;
-        total = total.saturating_add(items.saturating_mul(ITEM_BYTES)).saturating_add(beside(difference));
-        after = Excluded(key);
+        let items = old.range((after_previous, Included(key))).take(RUN_ITEMS_MAX).count() as u64;
+        total = total.saturating_add(items.saturating_mul(ITEM_BYTES)).saturating_add(extra_bytes(difference));
+        after_previous = Excluded(key);
     }
     total
 }
 
-/// Names that have come and gone in a directory are no difference, but each has copied a run of its entries.
-fn beside_inode(old: &Inode, new: Option<&Inode>) -> u64 {
-    let gone = |inode: &Inode| inode.cookie_next().saturating_sub(inode.entries());
-    let passed = new.map_or(0, gone).saturating_sub(gone(old));
-    let copied = passed.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());
-    copied.saturating_mul(ITEM_BYTES / 2).saturating_add(old.target_bytes() as u64)
+/// The memory that a changed inode keeps outside its run: the target of a symlink, or copied entries of a directory. A
+/// name that was created and removed between the two trees leaves no difference, but it has copied a run of the
+/// directory's entries.
+fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
+    // Each name takes a new cookie, so the cookies that no entry has count the removals.
+    let removals = |inode: &Inode| inode.cookie_next().saturating_sub(inode.entries());
+    let removed_since = new.map_or(0, removals).saturating_sub(removals(old));
+    let copied_entries = removed_since.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());
+    copied_entries.saturating_mul(ITEM_BYTES / 2).saturating_add(old.target_bytes() as u64)
 }
 
 // Released names.

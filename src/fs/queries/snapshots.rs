@@ -1,4 +1,7 @@
-//! Queries about snapshots, and in them.
+//! Queries about snapshots, and about the files in them.
+//!
+//! The number of an inode in a snapshot contains the number of the snapshot. So a query about such an inode is
+//! translated to the plain number, answered from the snapshot's tree, and translated back.
 
 use crate::state::State;
 use crate::state::snapshots::SnapshotRecord;
@@ -6,20 +9,22 @@ use crate::state::trees::Snapshot;
 use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
-    /// The snapshots in which this directory is at or below `within`, oldest first.
+    /// The snapshots in which the directory `ino` is at or below `within`, oldest first.
     pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
-        let entry = |Snapshot { record, tree, .. }: &Snapshot| {
-            let SnapshotRecord { name, schedule, number, index, clock: time, .. } = record.clone();
-            let directory = tree.directory(ino).ok()?.attributes(ino.in_snapshot(number));
-            if !tree.is_ancestor_or_self(within, ino) {
-                return None;
+        let mut entries = Vec::new();
+        for Snapshot { record, tree, .. } in self.snapshots.all() {
+            let Ok(inode) = tree.directory(ino) else { continue };
+            if tree.is_ancestor_or_self(within, ino) {
+                let SnapshotRecord { name, schedule, number, index, clock, .. } = record.clone();
+                let directory = inode.attributes(ino.in_snapshot(number));
+                entries.push(SnapshotEntry { name, index, time: clock, schedule, directory });
             }
-            Some(SnapshotEntry { name, index, time, schedule, directory })
-        };
-        self.snapshots.all().iter().filter_map(entry).collect()
+        }
+        entries
     }
 
-    /// The path of an empty real directory with the name `.snapshots`, if there are snapshots for it to hide.
+    /// The path of an empty real directory with the name `.snapshots`. Such a directory hides the snapshots that a
+    /// mount would show there. `None` if there is no such directory, or no snapshot.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
         if self.snapshots.all().is_empty() {
             return None;
@@ -41,7 +46,8 @@ impl State {
         self.snapshots.early_deletion
     }
 
-    /// Let `answer` ask the snapshot that this inode of the query is in, with the numbers of the live tree.
+    /// Answer a query about `ino`, an inode in a snapshot. `answer` gets the snapshot's tree, and the query with the
+    /// inode's number in the live tree. The numbers in its result are translated back.
     pub(super) fn answer_in_snapshot(
         &self,
         ino: Ino,

@@ -1,4 +1,4 @@
-//! What quotas leave: for `statfs(2)`, and for the list of all quotas.
+//! How much space is used, and how much quotas leave: for `statfs(2)`, for the list of all quotas, and for metrics.
 
 use crate::state::State;
 use crate::state::derived::Branch;
@@ -11,12 +11,13 @@ impl State {
         Usage { inodes: self.inodes.len() as u64, bytes: self.derived.allocated }
     }
 
-    /// Of the live tree.
+    /// The number of extents in the live tree.
     pub fn extent_count(&self) -> u64 {
         self.extents.len() as u64
     }
 
-    /// Of all quotas that apply to an inode, those count that leave the least space.
+    /// The space that is left at an inode. Of all quotas at and above the inode, the one that leaves the least counts,
+    /// separately for bytes and for files.
     pub(crate) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
         self.inode(ino)?;
         let quota = |at: Ino| Some((*self.quotas.get(&at)?, self.derived.total(at)));
@@ -27,6 +28,7 @@ impl State {
         Ok(Space { usage: self.usage(), bytes: bytes.min_by_key(least), files: files.min_by_key(least) })
     }
 
+    /// At most `limit` quotas at and below the directory `below`, on inodes with numbers above `after`.
     pub(super) fn quotas_below(&self, below: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
         self.inode(below)?;
         let later = self.quotas.range(Ino(after.0.saturating_add(1))..);
@@ -37,20 +39,23 @@ impl State {
 
     /// For each quota, the share of it that is used: of the bytes or of the files, whichever is larger. In thousandths.
     pub fn quota_shares(&self) -> impl Iterator<Item = u64> + '_ {
-        let share = |used: u64, limit: Option<u64>| {
-            let share = u128::from(used).saturating_mul(1000).checked_div(limit?.into())?;
-            Some(u64::try_from(share).unwrap_or(u64::MAX))
-        };
-        self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok()).map(move |(ino, quota)| {
+        let existing = self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok());
+        existing.map(move |(ino, quota)| {
             let used = self.derived.total(*ino);
-            share(used.bytes, quota.bytes).max(share(used.files, quota.files)).unwrap_or(0)
+            thousandths(used.bytes, quota.bytes).max(thousandths(used.files, quota.files)).unwrap_or(0)
         })
     }
 
     fn quota_use(&self, ino: Ino, quota: Quota) -> QuotaUse {
-        let (path, Total { files, bytes }) = (self.path_of(ino), self.derived.total(ino));
-        QuotaUse { ino, path: path.into(), quota, bytes, files }
+        let Total { files, bytes } = self.derived.total(ino);
+        QuotaUse { ino, path: self.path_of(ino).into(), quota, bytes, files }
     }
+}
+
+/// How many thousandths of a limit are used. `None` if there is no limit, or the limit is 0.
+fn thousandths(used: u64, limit: Option<u64>) -> Option<u64> {
+    let share = u128::from(used).saturating_mul(1000).checked_div(limit?.into())?;
+    Some(u64::try_from(share).unwrap_or(u64::MAX))
 }
 
 fn allowance(limit: u64, used: u64) -> Allowance {

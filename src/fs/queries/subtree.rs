@@ -1,8 +1,12 @@
-//! A directory as the whole tree, for clients that may use nothing else.
+//! One directory as the whole tree, for a client whose certificate is scoped to that directory.
 //!
-//! Such a client knows the directory as [`Ino::ROOT`], and its own root is all that it can name: every inode in a
-//! command or query must lie within the directory, in the state that is asked. All matches are exhaustive, so a new
-//! command or query needs a decision here.
+//! For example, a certificate is scoped to `/tenants/a`, which is inode 50. The client knows that directory as
+//! [`Ino::ROOT`]. Its node passes each command and query through a [`Subtree`], which replaces the root by 50, and
+//! refuses every inode outside the directory as `NoSuchInode`. In the answer, 50 becomes the root again, and facts
+//! about other clients are removed.
+//!
+//! Every inode in a command or query must lie within the directory, in the state that is asked. All matches are
+//! exhaustive, so a new command or query needs a decision here.
 //!
 //! Decisions:
 //!
@@ -10,14 +14,16 @@
 //!   until the path exists again.
 //! * An inode with several names lies within the directory if one of them does. The others are not counted as links.
 //! * An inode without a name lies within the directory if the client has used it before ([`HasUsed`]), and its last
-//!   name was there. If that is not known, the client must have seen its present content: it may have been moved out,
-//!   and then written to.
-//! * Of a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
+//!   name was there. If the last name is not known to have been there, the client must have seen the present content:
+//!   the file may have been moved out, and then written to.
+//! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
-//! * Quotas do not judge the steps of a restore. But with such a client, they end at twice the quota.
+//! * Quotas do not refuse the steps that build a restored tree. But for such a client, these steps are refused once a
+//!   quota is exceeded twofold.
 //! * Numbers of inodes and versions are those of the whole tree, so they show how much happens elsewhere, and nothing
 //!   else.
-//! * Whoever opens, creates or locks something remains unknown, also within the directory: sessions name machines.
+//! * The client does not learn who has opened, created or locked something, even within the directory, because the
+//!   labels of sessions name machines.
 
 use crate::interface::description::Senders;
 use crate::state::State;
@@ -33,30 +39,32 @@ use keelfs_base::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Whether a client has used this inode while it had a name within the directory, with this version of its content.
+/// Tells whether the client has used an inode while the inode had a name within the directory, and has seen at least
+/// this version of its content. The node remembers that for each certificate.
 pub type HasUsed<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
 
-/// A directory in one state.
+/// The directory of a scoped certificate, in one state.
 pub struct Subtree<'a> {
     state: &'a State,
+    /// The number of the directory in the whole tree.
     root: Ino,
-    /// The names that lead to the directory.
+    /// The names that lead to the directory. Every answer depends on them.
     above: Vec<Object>,
     has_used: HasUsed<'a>,
     branch: Branch<'a>,
-    /// How many names lie within the directory, of each file with several that was shown. A listing may show one file
-    /// many times.
+    /// Caches how many names lie within the directory, for each shown file with several names. A listing may show one
+    /// file many times.
     links: RefCell<BTreeMap<Ino, u32>>,
 }
 
-/// A result, and what it depends on. `None`: on too much. (As [`State::dependencies`].)
+/// A result, and what it depends on, as in [`State::dependencies`]. With `None`, the result must not be cached.
 pub struct Dependent<T> {
     pub value: T,
     pub dependencies: Option<Vec<Object>>,
 }
 
 impl<T> Dependent<Result<T, Refusal>> {
-    /// Something was not found: it may be anywhere.
+    /// A refusal, which is not cached: a missing inode may be anywhere, so any change could move it into the directory.
     fn refused(refusal: Refusal) -> Self {
         Dependent { value: Err(refusal), dependencies: None }
     }
@@ -71,7 +79,8 @@ impl<T> Dependent<T> {
 impl State {
     /// The directory at this path. Symbolic links are not followed.
     pub fn subtree<'a>(&'a self, path: &[u8], has_used: HasUsed<'a>) -> Result<Subtree<'a>, Refusal> {
-        let (mut root, mut above) = (Ino::ROOT, Vec::new());
+        let mut root = Ino::ROOT;
+        let mut above = Vec::new();
         for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
             let name = Name::new(component).map_err(|_| Refusal::Invalid)?;
             let found = self.dentry(root, &name).ok_or(Refusal::NoSuchName)?.ino;
@@ -83,11 +92,11 @@ impl State {
         Ok(Subtree { state: self, root, above, has_used, branch, links: RefCell::default() })
     }
 
-    /// The command of a client that may use only the directory at this path, as the cluster is to execute it. Fails if
-    /// it names something outside.
+    /// Translate the command of a client that may use only the directory at this path into the command that the cluster
+    /// executes. Fails if the command names something outside.
     pub fn admit(&self, command: &Command, path: &[u8], has_used: HasUsed) -> Dependent<Result<Command, Refusal>> {
         match (self.subtree(path, has_used), command) {
-            // These need no place. They can end only what their own session has.
+            // These commands work even if the directory does not exist. They can end only what their own session has.
             (
                 _,
                 Command::OpenSession { .. }
@@ -103,7 +112,7 @@ impl State {
         }
     }
 
-    /// The text that a client gave to describe its session. Also of an ended session whose replies are kept.
+    /// The text that a client gave to describe its session. The session may have ended, if its replies are still kept.
     pub fn session_label(&self, session: SessionId) -> Option<&str> {
         let found = self.sessions.get(&session).or_else(|| self.outages.ended.get(&session));
         found.map(|session| &*session.label)
@@ -111,9 +120,9 @@ impl State {
 }
 
 impl Subtree<'_> {
-    // --- places
+    // --- inodes
 
-    /// The names that lead from the directory to an inode. `None`: it lies outside, or has no name.
+    /// The names that lead from an inode up to the directory. `None` if the inode lies outside, or has no name.
     fn names_to(&self, ino: Ino) -> Option<Vec<Object>> {
         if ino == self.root {
             return Some(Vec::new());
@@ -122,55 +131,65 @@ impl Subtree<'_> {
         let mut names = vec![Object::Name(at, name)];
         while at != self.root {
             // A directory has one name.
-            let (parent, name) = self.state.links_of(at).next()?;
-            names.push(Object::Name(parent, name));
+            let (parent, directory_name) = self.state.links_of(at).next()?;
+            names.push(Object::Name(parent, directory_name));
             at = parent;
         }
         Some(names)
     }
 
+    /// The number of an inode's names within the directory.
     fn count_links(&self, ino: Ino) -> u32 {
-        let links = self.state.derived.links_from(ino, Ino(0));
+        let links = self.state.derived.all_links(ino);
         u32::try_from(links.filter(|(parent, _)| self.branch.contains(*parent)).count()).unwrap_or(u32::MAX)
     }
 
-    /// Translate the number of an inode that the client has sent. Adds what its place depends on to `found`.
-    fn enter(&self, ino: &mut Ino, found: &mut Vec<Object>) -> Result<(), Refusal> {
+    /// Replace an inode number that the client has sent by the number in the whole tree. Fails if the inode lies
+    /// outside the directory. Adds the objects on which that decision depends to `dependencies`.
+    fn translate(&self, ino: &mut Ino, dependencies: &mut Vec<Object>) -> Result<(), Refusal> {
         if let Some(number) = ino.snapshot() {
-            let mut inside = ino.live();
-            self.in_tree(self.state.tree_of(*ino)?)?.enter(&mut inside, &mut Vec::new())?;
-            *ino = inside.in_snapshot(number);
-            found.push(SNAPSHOTS);
+            let in_snapshot = self.in_tree(self.state.tree_of(*ino)?)?;
+            *ino = in_snapshot.translated(ino.live())?.in_snapshot(number);
+            dependencies.push(SNAPSHOTS);
             return Ok(());
         }
+
         if *ino == Ino::ROOT {
             *ino = self.root;
         }
         let inode = self.state.inode(*ino)?;
         match self.names_to(*ino) {
-            Some(names) => found.extend(names),
+            Some(names) => dependencies.extend(names),
             None if !inode.is_linked() && (self.shows_all() || self.shows_orphan(*ino, inode.version)) => {}
             None => return Err(Refusal::NoSuchInode),
         }
         Ok(())
     }
 
-    /// The same directory in the tree of a snapshot.
+    /// As [`Subtree::translate`], without the dependencies.
+    fn translated(&self, mut ino: Ino) -> Result<Ino, Refusal> {
+        self.translate(&mut ino, &mut Vec::new())?;
+        Ok(ino)
+    }
+
+    /// The same directory in the tree of a snapshot. Fails if its path led to another inode there.
     fn in_tree<'t>(&self, tree: &'t State) -> Result<Subtree<'t>, Refusal> {
         let path = self.state.path_to(self.root).ok_or(Refusal::NoSuchInode)?;
-        tree.subtree(&path, &|_, _| false).ok().filter(|then| then.root == self.root).ok_or(Refusal::NoSuchInode)
+        let no_orphans: HasUsed = &|_, _| false;
+        match tree.subtree(&path, no_orphans) {
+            Ok(subtree) if subtree.root == self.root => Ok(subtree),
+            _ => Err(Refusal::NoSuchInode),
+        }
     }
 
-    /// The number in the whole tree of an inode that the client has sent.
-    fn entered(&self, mut ino: Ino) -> Result<Ino, Refusal> {
-        self.enter(&mut ino, &mut Vec::new()).map(|()| ino)
-    }
-
+    /// Whether the client may use this orphan, whose content has this version.
     fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
         let was_within = self.state.last_parents.above(ino).any(|directory| self.branch.contains(directory));
-        (self.has_used)(ino, if was_within { LogIndex(0) } else { version })
+        let version_to_have_seen = if was_within { LogIndex(0) } else { version };
+        (self.has_used)(ino, version_to_have_seen)
     }
 
+    /// Whether the directory is the root of the whole tree.
     fn shows_all(&self) -> bool {
         self.root == Ino::ROOT
     }
@@ -188,13 +207,14 @@ impl Subtree<'_> {
 
     // --- queries
 
+    /// The number of the directory in the whole tree.
     pub fn root(&self) -> Ino {
         self.root
     }
 
     /// As [`State::blockers`]. The client cannot recall what lies outside.
     pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
-        match query.inode().map(|ino| self.entered(ino)) {
+        match query.inode().map(|ino| self.translated(ino)) {
             Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
             Some(Err(_outside)) => Vec::new(),
             None => self.state.blockers_within(self.root, query, holder),
@@ -206,31 +226,39 @@ impl Subtree<'_> {
         self.blockers(query, holder).first().copied()
     }
 
+    /// Answer a query of the client, as the client may see the answer.
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
-        let (mut query, mut found) = (query.clone(), self.above.clone());
+        let mut query = query.clone();
+        let mut of_path = self.above.clone();
         if let Some(ino) = query.inode_mut()
-            && let Err(refusal) = self.enter(ino, &mut found)
+            && let Err(refusal) = self.translate(ino, &mut of_path)
         {
             return Dependent::refused(refusal);
         }
         if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
             let value =
                 self.state.answer_in_snapshot(ino, &query, |tree, query| self.in_tree(tree)?.answer(query).value);
-            return Dependent { value, dependencies: Some(found) };
+            return Dependent { value, dependencies: Some(of_path) };
         }
+
         let answer = self.answer_inside(&query);
-        let more = self.state.dependencies(&query, &answer);
+        let of_answer = self.state.dependencies(&query, &answer);
         let value = answer.map(|answer| self.shown_answer(&query, answer));
-        // A count of links depends on the place of every directory above every name.
-        let more = more.filter(|_| self.links.borrow().is_empty());
-        Dependent { value, dependencies: more.and_then(|more| at_most(OBJECTS_MAX, found.into_iter().chain(more))) }
+
+        // A count of links depends on the place of every directory above every name, which is too much for a cache.
+        let has_counted_links = !self.links.borrow().is_empty();
+        let dependencies = match of_answer {
+            Some(of_answer) if !has_counted_links => at_most(OBJECTS_MAX, of_path.into_iter().chain(of_answer)),
+            _ => None,
+        };
+        Dependent { value, dependencies }
     }
 
-    /// The inode in the query lies within the directory.
+    /// Answer a query whose inode is translated already, and lies within the directory.
     fn answer_inside(&self, query: &Query) -> Result<Answer, Refusal> {
         match query {
             _ if self.shows_all() => self.state.answer(query),
-            Query::Resolve { path } => self.resolve_inside(path).map(Answer::Attributes),
+            Query::Resolve { path } => self.state.resolve(self.root, path).map(Answer::Attributes),
             Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),
             Query::Parent { .. } => match self.state.answer(query)? {
                 Answer::Attributes(parent) if !self.branch.contains(parent.ino) => Err(Refusal::NoSuchName),
@@ -238,17 +266,17 @@ impl Subtree<'_> {
             },
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
             Query::Usage => Ok(Answer::Usage(Usage::default())),
-            // They name other clients, and files by their full paths.
+            // These answers name other clients, and files by their full paths.
             Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses | Query::Incidents => {
                 Err(Refusal::NotPermitted)
             }
             Query::SnapshotSizes | Query::SnapshotSettings | Query::HiddenSnapshots => Err(Refusal::NotPermitted),
             Query::Snapshots { ino, within } => {
-                let all = self.state.snapshots_with(*ino, self.entered(*within)?).into_iter();
+                let all = self.state.snapshots_with(*ino, self.translated(*within)?).into_iter();
                 Ok(Answer::Snapshots(all.filter_map(|entry| self.shown_snapshot(entry)).collect()))
             }
             Query::Differences { old, new, from } => {
-                self.state.differences(self.entered(*old)?, self.entered(*new)?, *from).map(Answer::Differences)
+                self.state.differences(self.translated(*old)?, self.translated(*new)?, *from).map(Answer::Differences)
             }
             Query::Quotas { below, after, limit } => {
                 let quotas = self.state.quotas_below(*below, *after, *limit)?;
@@ -275,6 +303,7 @@ impl Subtree<'_> {
         }
     }
 
+    /// A snapshot as the client may see it. `None` if the client may not see the directory in that snapshot.
     fn shown_snapshot(&self, entry: SnapshotEntry) -> Option<SnapshotEntry> {
         match self.answer(&Query::Attributes { ino: entry.directory.ino }).value {
             Ok(Answer::Attributes(directory)) => Some(SnapshotEntry { directory, ..entry }),
@@ -282,6 +311,7 @@ impl Subtree<'_> {
         }
     }
 
+    /// One path of an inode, beginning at the directory.
     fn path_inside(&self, ino: Ino) -> Option<Bytes> {
         let names = self.names_to(ino)?.into_iter().rev().flat_map(|object| match object {
             Object::Name(_, name) => [b"/", name.as_bytes()].concat(),
@@ -290,7 +320,8 @@ impl Subtree<'_> {
         Some(names.collect::<Bytes>()).filter(|path| path.len() <= PATH_BYTES_MAX)
     }
 
-    /// The number of the inode stays, because the client continues its list after it.
+    /// A quota with a path that begins at the directory. The number of the inode is not translated, because the client
+    /// continues its list after that number.
     fn shown_quota(&self, quota: QuotaUse) -> QuotaUse {
         let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
             Some(b"") => Bytes::from_static(b"/"),
@@ -300,7 +331,8 @@ impl Subtree<'_> {
         QuotaUse { path, ..quota }
     }
 
-    /// The client cannot ask whether a directory above its own was moved.
+    /// The details of the directory itself. The client cannot ask whether a directory above was moved, so such a move
+    /// counts as a move of this directory.
     fn root_details(&self) -> Result<Details, Refusal> {
         let details = self.state.details(self.root)?;
         let above = self.state.derived.upwards(self.root).filter_map(|ino| self.state.inodes.get(&ino));
@@ -308,23 +340,7 @@ impl Subtree<'_> {
         Ok(Details { moved, ..details })
     }
 
-    /// As in POSIX paths; the parent of the directory is the directory.
-    fn resolve_inside(&self, path: &[u8]) -> Result<Attributes, Refusal> {
-        let found = path.split(|byte| *byte == b'/').try_fold(self.root, |at, component| {
-            self.state.directory(at)?;
-            match component {
-                b"" | b"." => Ok(at),
-                b".." if at == self.root => Ok(at),
-                b".." => self.state.parent_of(at).ok_or(Refusal::NoSuchName),
-                _ => {
-                    let name = Name::new(component).map_err(|_| Refusal::Invalid)?;
-                    Ok(self.state.dentry(at, &name).ok_or(Refusal::NoSuchName)?.ino)
-                }
-            }
-        });
-        self.state.attributes(found?)
-    }
-
+    /// An answer with the attributes that the client may see, and without the identity of another session's lock.
     fn shown_answer(&self, query: &Query, answer: Answer) -> Answer {
         match answer {
             Answer::Attributes(_) | Answer::Directory { .. } => answer.map_attributes(|found| self.shown(found)),
@@ -354,36 +370,39 @@ impl Subtree<'_> {
 
     // --- commands
 
+    /// See [`State::admit`].
     fn admit(&self, command: &Command) -> Dependent<Result<Command, Refusal>> {
-        let (mut command, mut found) = (command.clone(), self.above.clone());
-        // As for the root of the tree.
+        let mut command = command.clone();
+        // The client may also name its directory by the real number. The check below must recognize both forms.
         for ino in inodes_of(&mut command).into_iter().filter(|ino| **ino == self.root) {
             *ino = Ino::ROOT;
         }
         if needs_the_whole_tree(&command) {
             return Dependent::refused(Refusal::NotPermitted);
         }
-        if matches!(command, Command::Restore(_))
-            && command.grows()
-            && !self.state.is_within_twice_the_quotas(self.root)
-        {
+        let builds_restored_tree = matches!(command, Command::Restore(_)) && command.grows();
+        if builds_restored_tree && !self.state.is_within_twice_the_quotas(self.root) {
             return Dependent::refused(Refusal::QuotaExceeded);
         }
-        // One file that was moved out or deleted must not take the others with it.
+
+        // A closed file that was moved out or deleted is dropped from the list, so that the other files still get their
+        // events.
         if let Command::Closed { inodes } = &mut command {
             inodes.retain(|ino| self.state.links_of(*ino).any(|(parent, _)| self.branch.contains(parent)));
         }
-        let releases = releases_locks(&command);
+
+        let only_unlocks = releases_locks(&command);
+        let mut dependencies = self.above.clone();
         for ino in inodes_of(&mut command) {
-            // A file that was moved out may still be locked.
-            if releases && *ino != Ino::ROOT {
+            // A file that was moved out may still be locked, and the client must be able to unlock it.
+            if only_unlocks && *ino != Ino::ROOT {
                 continue;
             }
-            if let Err(refusal) = self.enter(ino, &mut found) {
+            if let Err(refusal) = self.translate(ino, &mut dependencies) {
                 return Dependent::refused(refusal);
             }
         }
-        Dependent { value: Ok(command), dependencies: at_most(OBJECTS_MAX, found.into_iter()) }
+        Dependent { value: Ok(command), dependencies: at_most(OBJECTS_MAX, dependencies.into_iter()) }
     }
 }
 
@@ -392,8 +411,8 @@ pub fn only_reads(request: &Request) -> bool {
     request.command.describe().senders == Senders::Readers
 }
 
-/// Whether a client with a scoped certificate must not send the command, although all its inodes are inside. [`Ino::ROOT`] stands for the
-/// client's directory.
+/// Whether a client with a scoped certificate must not send the command, although all its inodes are inside.
+/// [`Ino::ROOT`] stands for the client's directory.
 fn needs_the_whole_tree(command: &Command) -> bool {
     match command {
         Command::Snapshot(_) => true,
@@ -529,7 +548,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
         Command::Recall(_) | Command::Rewrite(_) | Command::ReportLoss { .. } => Vec::new(),
-        // The state machine keeps them within the root that the grant names.
+        // The state machine keeps queued changes within the directory that the grant names.
         Command::Queued(_) => Vec::new(),
     }
 }
@@ -557,6 +576,7 @@ fn names_sessions(name: &[u8]) -> bool {
     }
 }
 
+/// Whether this lock belongs to the session that tests a lock with this query.
 fn is_own(query: &Query, holder: &LockHolder) -> bool {
     matches!(query, Query::TestLock { session, .. } if *session == holder.session)
 }

@@ -1,12 +1,15 @@
 //! Virtual attributes: `user.keelfs.*` and the alias `keelfs.*`, computed when they are read.
 //!
+//! For example, `getfattr -n user.keelfs.ttl` shows the seconds until a file expires, although no such attribute is
+//! stored. `interface/syntax.rs` has the other direction: the commands that set these attributes.
+//!
 //! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining
 //! times are measured from the last applied entry, because this module has no clock.
 
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
-use crate::state::inode::{Inode, InodeKind};
 use crate::state::expiry_setting::ExpirySetting;
+use crate::state::inode::{Inode, InodeKind};
 use crate::syntax::{self, Virtual};
 use crate::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
 use bytes::Bytes;
@@ -15,13 +18,13 @@ use serde_json::{Value, json};
 
 const SECOND_NS: i128 = 1_000_000_000;
 const HALF_SECOND_NS: i128 = SECOND_NS / 2;
-/// Leaves space for the other fields of `info`.
+/// The most bytes of locks in one attribute. The limit leaves space for the other fields of `info`.
 const LOCK_LINES_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - 4096;
 
 impl State {
-    /// `part`: the name without the prefix.
-    pub(super) fn virtual_attribute(&self, ino: Ino, inode: &Inode, part: &[u8]) -> Result<Bytes, Refusal> {
-        let text = match Virtual::named(part).ok_or(Refusal::Invalid)? {
+    /// The value of a virtual attribute. `short_name` is its name without the prefix.
+    pub(super) fn virtual_attribute(&self, ino: Ino, inode: &Inode, short_name: &[u8]) -> Result<Bytes, Refusal> {
+        let text = match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
             Virtual::Version => Some(inode.version.0.to_string()),
             Virtual::Change => Some(inode.change.0.to_string()),
             Virtual::Cas | Virtual::Stage | Virtual::CasStaged | Virtual::Txn => None,
@@ -45,44 +48,54 @@ impl State {
     pub(crate) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
         let inode = self.inode(ino)?;
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
-        // A copy belongs to no session, so that of an ephemeral inode has expired. 0 would mean that it never does.
-        let expires = inode.ephemeral().map(|_| 1).or(self.expires(inode));
-        let expiry_scope = if inode.ephemeral().is_some() { "" } else { inode.rare.get().deadline.suffix() };
-        let expires = expires.map(|seconds| format!("{}{expiry_scope}", seconds.max(1)));
-        let expires = expires.or_else(|| self.is_kept_in_folder(ino, inode).then(|| "0".into()));
-        let expires = expires.map(|value| ("user.keelfs.expires", value));
-        let default_scope = inode.default_ttl_ns().suffix();
+
+        let expires = self.expires_of_copy(ino, inode).map(|value| ("user.keelfs.expires", value));
+        let default_form = inode.default_ttl_ns().suffix();
         let default_ttl =
-            inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_scope}")));
+            inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_form}")));
         let quota = self.quotas.get(&ino).map(|quota| ("user.keelfs.quota", syntax::quota_text(*quota)));
-        let settable = expires
-            .into_iter()
-            .chain(default_ttl)
-            .chain(quota)
-            .map(|(name, value)| (Bytes::from(name), Bytes::from(value)));
+        let settable = [expires, default_ttl, quota].into_iter().flatten();
+        let xattrs = stored.chain(settable.map(|(name, value)| (Bytes::from(name), Bytes::from(value)))).collect();
+
         // Before that format nobody knows what was moved, so everything may have been.
         let moved = if self.format < MOVES_FORMAT { self.applied } else { inode.moved() };
-        Ok(Details { xattrs: stored.chain(settable).collect(), moved })
+        Ok(Details { xattrs, moved })
     }
 
-    /// Whether a copy that tar or rsync makes of a permanent inode would get the expiry of a folder. They can set
-    /// attributes only on files and directories.
-    fn is_kept_in_folder(&self, ino: Ino, inode: &Inode) -> bool {
+    /// The value of `user.keelfs.expires` for a copy of the inode. `None` if the copy needs no value.
+    ///
+    /// The value 0 means that the copy never expires, so 1 is the earliest time.
+    fn expires_of_copy(&self, ino: Ino, inode: &Inode) -> Option<String> {
+        // A copy belongs to no session, so the copy of an ephemeral inode has expired already.
+        if inode.ephemeral().is_some() {
+            return Some("1".into());
+        }
+        if let Some(seconds) = self.expires(inode) {
+            return Some(format!("{}{}", seconds.max(1), inode.rare.get().deadline.suffix()));
+        }
+        self.copy_would_be_temporary(ino, inode).then(|| "0".into())
+    }
+
+    /// Whether a copy that tar or rsync makes of a permanent inode would get the deadline of a folder for temporary
+    /// files. Only files and directories count, because these programs can set no attributes on other inodes.
+    fn copy_would_be_temporary(&self, ino: Ino, inode: &Inode) -> bool {
         let has_attributes = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
         // The tree of a snapshot has no index of its folders.
         let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
         let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
         let is_inside = |parent| self.derived.upwards(parent).any(is_folder);
-        has_attributes && may_have_folders && self.derived.parents_from(ino, Ino(0)).any(is_inside)
+        has_attributes && may_have_folders && self.derived.parents(ino).any(is_inside)
     }
 
-    /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending, or
-    /// waits until a directory is empty or a file is unlocked.
+    /// The seconds until the deadline, rounded up. The result is at least 1, because 0 means that there is no deadline.
+    /// The deadline may have passed if the removal is pending, or waits until a directory is empty or a file is
+    /// unlocked.
     fn seconds_left(&self, inode: &Inode) -> Option<u64> {
-        Some(syntax::seconds_rounded_up(inode.deadline()?.0.saturating_sub(self.cluster.0)).max(1))
+        let left_ns = inode.deadline()?.0.saturating_sub(self.cluster.0);
+        Some(syntax::seconds_rounded_up(left_ns).max(1))
     }
 
-    /// Unix seconds, rounded to the nearest, so that users read the value they have set.
+    /// The deadline in Unix seconds. It is rounded to the nearest second, so that users read the value they have set.
     fn expires(&self, inode: &Inode) -> Option<i128> {
         let nanos = self.wall_time_of(inode.deadline()?);
         Some(nanos.saturating_add(HALF_SECOND_NS).div_euclid(SECOND_NS))
@@ -108,12 +121,18 @@ impl State {
     fn lock_lines(&self, ino: Ino) -> Vec<Value> {
         let held = self.locks.held(ino).map(|lock| self.lock_line(&lock, "held"));
         let waiting = self.locks.waiting(ino).map(|lock| self.lock_line(&lock, "waiting"));
-        let mut bytes = 0;
-        let fits = |line: &Value| {
-            bytes = line.to_string().len().saturating_add(1).saturating_add(bytes);
-            bytes <= LOCK_LINES_BYTES_MAX
-        };
-        held.chain(waiting).take_while(fits).collect()
+
+        let mut lines = Vec::new();
+        let mut bytes = 0_usize;
+        for line in held.chain(waiting) {
+            let with_newline = line.to_string().len().saturating_add(1);
+            bytes = bytes.saturating_add(with_newline);
+            if bytes > LOCK_LINES_BYTES_MAX {
+                break;
+            }
+            lines.push(line);
+        }
+        lines
     }
 
     fn lock_line(&self, lock: &LockHolder, state: &str) -> Value {
@@ -155,6 +174,7 @@ impl State {
     }
 }
 
+/// The default time to live of a directory, in seconds.
 fn default_ttl(inode: &Inode) -> Option<u64> {
     inode.default_ttl_ns().get().map(syntax::seconds_rounded_up)
 }

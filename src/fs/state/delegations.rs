@@ -1,4 +1,8 @@
-//! Which sessions have borrowed which inodes.
+//! Which sessions have borrowed which inodes, for write-behind.
+//!
+//! For example, session 7 borrows the file `/a/b`. It then has a [`Delegation`], and a [`Queue`] that numbers its
+//! entries. It also has three [`Share`]s: `Held` for the file, and `Above` for `/a` and `/`. By these shares, a command
+//! that renames `/a` finds the delegation that it must recall. At most one session holds an inode.
 
 use super::hashed_map::HashedMap;
 use crate::{Blocked, Cause, Ino, LogIndex, Loss, SessionId, Timestamp};
@@ -7,48 +11,56 @@ use std::ops::Range;
 
 #[derive(Clone, Default)]
 pub(crate) struct Delegations {
+    /// The current delegation of each session that has one.
     pub active: HashedMap<SessionId, Delegation>,
     pub shares: HashedMap<(Ino, SessionId), Share>,
     pub queues: HashedMap<SessionId, Queue>,
     /// The latest losses. Since format 11.
     pub losses: HashedMap<SessionId, Loss>,
-    /// When a holder last fell silent for good, in earlier formats. Only for monitoring: neither hashed nor exported.
+    /// When a delegation last ended without being returned, in the formats before `losses`. Only for monitoring:
+    /// neither hashed nor exported.
     pub abandoned: Timestamp,
 }
 
+/// The right of one session to change its borrowed inodes without asking the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delegation {
-    /// The entry with its first grant.
+    /// The entry with the first grant of the delegation.
     pub(crate) id: LogIndex,
+    /// How long the holder may be silent.
     pub(crate) lifetime_ns: u64,
-    /// The root of a client with a scoped certificate.
+    /// The directory to which the holder's certificate is scoped, if any.
     pub(crate) within: Option<Ino>,
+    /// The number of the session's items in [`Delegations::shares`].
     pub(crate) shares: u32,
-    /// The directories in whose quotas it has a reserve.
+    /// The directories in whose quotas the delegation has reserved space.
     pub(crate) quotas: Vec<Ino>,
+    /// Why the holder is asked to return the delegation. `None`: the delegation is not recalled.
     pub(crate) recalled: Option<Cause>,
 }
 
+/// How an inode is part of a delegation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Share {
+    /// The session has borrowed the inode.
     Held,
-    /// A directory above a held inode. It must keep its place and its quota.
+    /// The inode is a directory above a held inode. The directory must keep its place and its quota.
     Above,
 }
 
-/// What a session keeps from one delegation to the next.
+/// The progress of a session's write-behind queue, which continues from one delegation to the next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// The number of its next entry. `None`: a change has failed, so no later one may follow.
+    /// The number of the next entry of the queue. `None`: a change has failed, so no later change may follow.
     pub(crate) next: Option<u64>,
-    /// For the inodes that it creates.
+    /// The unused inode numbers that are reserved for the inodes that the session creates.
     pub(crate) numbers: Range<u64>,
-    /// The leader's clock at its last entry. Before format 13: the latest time at any of its entries.
+    /// The leader's clock at the last entry of the queue. Before format 13: the latest time at any of its entries.
     pub(crate) clock: Timestamp,
 }
 
 impl Delegation {
-    /// Whether another client waits for its end.
+    /// Whether another client waits for the end of the delegation.
     pub(crate) fn is_awaited(&self) -> bool {
         self.recalled.is_some_and(|cause| !matches!(cause, Cause::Shutdown | Cause::Expiry))
     }
@@ -61,6 +73,7 @@ impl Delegations {
         held.map(|((ino, _), _)| *ino)
     }
 
+    /// The sessions that have a share in this inode.
     fn shares_of(&self, ino: Ino) -> impl Iterator<Item = (SessionId, Share)> {
         self.shares.range((ino, SessionId(0))..=(ino, SessionId(u64::MAX))).map(|((_, id), share)| (*id, *share))
     }
@@ -69,26 +82,35 @@ impl Delegations {
         self.shares.get(&(ino, session)) == Some(&Share::Held)
     }
 
-    /// An unused number counts as held: an NFS handle can name an inode whose creation is still queued.
+    /// The session that has borrowed this inode, if any. A reserved number that is still unused counts as held, because
+    /// an NFS handle can name an inode whose creation is still queued.
     pub fn holder(&self, ino: Ino) -> Option<SessionId> {
+        if let Some((session, _)) = self.shares_of(ino).find(|(_, share)| *share == Share::Held) {
+            return Some(session);
+        }
         let may_create = |id: &SessionId| self.queues.get(id).is_some_and(|queue| queue.numbers.contains(&ino.0));
-        let held = self.shares_of(ino).find(|(_, share)| *share == Share::Held).map(|(id, _)| id);
-        held.or_else(|| self.active.iter().map(|(id, _)| *id).find(may_create))
+        self.active.iter().map(|(id, _)| *id).find(may_create)
     }
 
+    /// What a request waits for if it needs the delegation of this session to end. `None`: the session has no
+    /// delegation.
     pub fn blocked(&self, session: SessionId, cause: Cause) -> Option<Blocked> {
         Some(Blocked { delegation: self.active.get(&session)?.id, cause })
     }
 
-    /// A view needs a state without delegations, so none begins while it waits for one.
+    /// Whether a delegation is recalled for a view. A view needs a state without delegations, so no new delegation
+    /// begins meanwhile.
     pub fn is_view_waiting(&self) -> bool {
         self.active.iter().any(|(_, delegation)| delegation.recalled == Some(Cause::View))
     }
 
+    /// The delegation with this id, and its holder.
     pub fn find(&self, id: LogIndex) -> Option<(SessionId, &Delegation)> {
-        self.active.iter().find(|(_, delegation)| delegation.id == id).map(|(session, it)| (*session, it))
+        let (session, delegation) = self.active.iter().find(|(_, delegation)| delegation.id == id)?;
+        Some((*session, delegation))
     }
 
+    /// The contribution to the hash of the state. `losses` came with a later format, and is hashed separately.
     pub fn digests(&self) -> [(u64, u128); 3] {
         [self.active.digest(), self.shares.digest(), self.queues.digest()]
     }

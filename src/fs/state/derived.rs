@@ -1,8 +1,11 @@
 //! Indexes that are computed from the replicated maps, for fast lookups.
 //!
-//! Commands rely on them, so an error in an index is as serious as an error in the data (I10). They are neither hashed
-//! nor exported. Import computes them anew, and `check` compares them with newly computed ones. Every change of a
-//! replicated item is applied to the indexes as well, with the functions below.
+//! For example, the state maps a directory and a name to an inode. To find the names of an inode without a search of
+//! all dentries, it also has the index `links`.
+//!
+//! Commands rely on the indexes, so an error in an index is as serious as an error in the data (I10). The indexes are
+//! neither hashed nor exported. Import computes them anew, and `check` compares them with newly computed ones. Every
+//! change of a replicated item is applied to the indexes as well, with the functions below.
 
 use super::hashed_map::HashedMap;
 use super::inode::Inode;
@@ -22,37 +25,44 @@ thread_local! {
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Derived {
-    /// (directory, cookie) → name.
+    /// (directory, cookie) → name, for listings. A cookie is the position of an entry in its directory.
     pub(crate) cookies: PackedMap<(Ino, u64), Name>,
     /// (inode, directory, cookie) for every directory entry, to find the names of an inode.
     pub(crate) links: PackedMap<(Ino, Ino, u64), ()>,
-    /// The total length of the extents that refer to the body of an entry; never 0. Copies count each time.
+    /// For each body in use, the total length of the extents that refer to the body; never 0. Bytes that several files
+    /// share count once for each file.
     pub(crate) bodies: PackedMap<LogIndex, u64>,
     /// Inodes with an effective deadline.
     pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
+    /// Ephemeral inodes, by the session with which they end.
     pub(crate) ephemerals: OrdSet<(SessionId, Ino)>,
-    /// Without folders for temporary files, no command needs to search for one.
+    /// All folders for temporary files. While the set is empty, no command needs to search the tree for such a folder.
     pub(crate) temporary_folders: OrdSet<Ino>,
+    /// When each session ends if it stays silent.
     pub(crate) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
     pub(crate) allocated: u64,
-    /// Exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every
-    /// directory 60 bytes of memory. So the first quota counts the whole tree once.
+    /// How much is below each directory. This index exists only while there are quotas, because it costs every change
+    /// of a file or name about 10 µs, and every directory 60 bytes of memory. So the first quota counts the whole tree
+    /// once.
     pub(crate) totals: Option<Totals>,
 }
 
 impl Derived {
-    /// The indexes of these dentries and extents. Each is sorted first, which is several times faster than single
-    /// insertions.
+    /// The indexes of these dentries and extents. The items of each index are sorted first, which is several times
+    /// faster than single insertions.
     pub(super) fn new(dentries: &HashedMap<(Ino, Name), Dentry>, extents: &HashedMap<(Ino, u64), Extent>) -> Derived {
         let cookies = dentries.iter().map(|((parent, name), dentry)| ((*parent, dentry.cookie), name.clone()));
         let links = dentries.iter().map(|((parent, _), dentry)| ((dentry.ino, *parent, dentry.cookie), ()));
+
         let mut uses: Vec<(LogIndex, u32)> = extents.iter().map(|(_, extent)| (extent.index, extent.length)).collect();
         uses.sort_unstable();
-        let bodies = uses.chunk_by(|a, b| a.0 == b.0).filter_map(|uses| {
-            let bytes = uses.iter().map(|(_, length)| u64::from(*length)).fold(0, u64::saturating_add);
-            Some((uses.first()?.0, bytes))
+        let bodies = uses.chunk_by(|(one, _), (other, _)| one == other).filter_map(|uses_of_body| {
+            let (body, _) = uses_of_body.first()?;
+            let bytes = uses_of_body.iter().map(|(_, length)| u64::from(*length)).fold(0, u64::saturating_add);
+            Some((*body, bytes))
         });
+
         Derived {
             cookies: cookies.collect(),
             links: links.collect(),
@@ -113,7 +123,7 @@ impl Derived {
         self.totals.as_ref().map_or(Total::ZERO, |totals| totals.get(directory))
     }
 
-    /// A directory contains `new` instead of `old`.
+    /// Update the totals of a directory and of all above it, after something of size `old` was replaced by `new` there.
     pub(super) fn recount(&mut self, directory: Ino, old: Total, new: Total) {
         let Some(mut totals) = self.totals.take() else { return };
         for above in self.upwards(directory) {
@@ -122,15 +132,22 @@ impl Derived {
         self.totals = Some(totals);
     }
 
-    /// Each name of an inode counts for `new` instead of `old`. `names` is from [`Derived::directories_above`].
-    pub(crate) fn recount_names(&mut self, names: &BTreeMap<Ino, u64>, old: Total, new: Total) {
+    /// Update the totals after the size of an inode has changed from `old` to `new`. The inode counts once for each of
+    /// its names. `above` is the result of [`Derived::directories_above`] for the inode.
+    pub(crate) fn recount_names(&mut self, above: &BTreeMap<Ino, u64>, old: Total, new: Total) {
         let Some(totals) = &mut self.totals else { return };
-        for (directory, names) in names {
-            totals.set(*directory, totals.get(*directory).minus(old.times(*names)).plus(new.times(*names)));
+        for (&directory, &names) in above {
+            let total = totals.get(directory).minus(old.times(names)).plus(new.times(names));
+            totals.set(directory, total);
         }
     }
 
-    /// The directory and the cookie of each name of an inode, from this directory on.
+    /// The directory and the cookie of each name of an inode, in the order of the directories' numbers.
+    pub(crate) fn all_links(&self, ino: Ino) -> impl Iterator<Item = (Ino, u64)> + '_ {
+        self.links_from(ino, Ino(0))
+    }
+
+    /// As [`Derived::all_links`], but only in the directories whose number is at least `directory`.
     pub(crate) fn links_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = (Ino, u64)> + '_ {
         self.links.range((ino, directory, 0)..=(ino, Ino(u64::MAX), u64::MAX)).map(|((_, parent, cookie), ())| {
             #[cfg(test)]
@@ -139,38 +156,59 @@ impl Derived {
         })
     }
 
-    /// The directories in which an inode has names, from this one on. One step each, however many names it has there.
+    /// The directories in which an inode has names, in the order of their numbers. Each directory takes one lookup,
+    /// however many names the inode has there.
+    pub(crate) fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> + '_ {
+        self.parents_from(ino, Ino(0))
+    }
+
+    /// As [`Derived::parents`], but only the directories whose number is at least `directory`.
     pub(crate) fn parents_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
         let first = move |from| self.links_from(ino, from).next().map(|(parent, _)| parent);
         std::iter::successors(first(directory), move |parent| first(Ino(parent.0.checked_add(1)?)))
     }
 
-    /// All directories above the names of an inode, each with the number of these names below it. A directory is
-    /// visited once, and not once for each name.
+    /// All directories above the names of an inode, each with the number of these names below it. For example, a file
+    /// with the names `/a/x` and `/a/b/y` gives 2 for `/` and `/a`, and 1 for `/a/b`. Each directory is visited once,
+    /// and not once for each name.
     pub(crate) fn directories_above(&self, ino: Ino) -> BTreeMap<Ino, u64> {
-        let mut names = BTreeMap::<Ino, u64>::new();
-        // Each directory with its parent, which comes earlier in this list.
-        let mut downwards = Vec::new();
-        for (directory, _) in self.links_from(ino, Ino(0)) {
-            let (mut at, mut new) = (Some(directory), Vec::new());
-            while let Some(unknown) = at.filter(|at| !names.contains_key(at)) {
-                names.insert(unknown, 0);
-                at = self.parent(unknown);
-                new.extend(at.map(|parent| (unknown, parent)));
+        let mut counts = BTreeMap::<Ino, u64>::new();
+        // Pairs of a directory and its parent. A directory comes before all directories below it.
+        let mut top_down = Vec::new();
+
+        // Count each name in its own directory, and walk up from there to the first directory that is known already.
+        for (directory, _) in self.all_links(ino) {
+            let mut walked = Vec::new();
+            let mut next = Some(directory);
+            while let Some(current) = next
+                && !counts.contains_key(&current)
+            {
+                counts.insert(current, 0);
+                next = self.parent(current);
+                if let Some(parent) = next {
+                    walked.push((current, parent));
+                }
             }
-            downwards.extend(new.into_iter().rev());
-            names.entry(directory).and_modify(|names| *names = names.saturating_add(1));
+            top_down.extend(walked.into_iter().rev());
+            counts.entry(directory).and_modify(|count| *count = count.saturating_add(1));
         }
-        for (directory, parent) in downwards.into_iter().rev() {
-            let below = names.get(&directory).copied().unwrap_or(0);
-            names.entry(parent).and_modify(|names| *names = names.saturating_add(below));
+
+        // From the bottom up, add the count of each directory to that of its parent.
+        for (directory, parent) in top_down.into_iter().rev() {
+            let below = counts.get(&directory).copied().unwrap_or(0);
+            counts.entry(parent).and_modify(|count| *count = count.saturating_add(below));
         }
-        names
+        counts
+    }
+
+    /// The inodes that are removed when this session ends.
+    pub(crate) fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
+        self.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
     }
 
     /// The directory above a directory. `None` for the root, and for a directory without a name.
     pub(crate) fn parent(&self, directory: Ino) -> Option<Ino> {
-        self.links_from(directory, Ino(0)).next().map(|(parent, _)| parent)
+        self.all_links(directory).next().map(|(parent, _)| parent)
     }
 
     /// This directory and all above it.
@@ -194,9 +232,11 @@ impl Derived {
     }
 }
 
-/// The directories at and below one directory. All questions together visit each directory of the tree at most once.
+/// Tells which directories are at or below one directory, the top of the branch. Results are cached, so all calls of
+/// [`Branch::contains`] together visit each directory of the tree at most once.
 pub(crate) struct Branch<'a> {
     derived: &'a Derived,
+    /// For each visited directory, whether it is in the branch.
     known: RefCell<BTreeMap<Ino, bool>>,
 }
 
@@ -206,18 +246,25 @@ impl Branch<'_> {
     }
 
     pub(crate) fn contains(&self, directory: Ino) -> bool {
-        let (mut known, mut unknown) = (self.known.borrow_mut(), Vec::new());
-        let mut at = Some(directory);
-        while let Some(next) = at.filter(|at| !known.contains_key(at)) {
-            unknown.push(next);
-            at = self.derived.parent(next);
+        let mut known = self.known.borrow_mut();
+
+        // Walk up to the first known directory. If there is none, the walk has missed the top of the branch.
+        let mut walked = Vec::new();
+        let mut next = Some(directory);
+        while let Some(current) = next
+            && !known.contains_key(&current)
+        {
+            walked.push(current);
+            next = self.derived.parent(current);
         }
-        let is_within = at.is_some_and(|at| known.get(&at) == Some(&true));
-        known.extend(unknown.into_iter().map(|directory| (directory, is_within)));
+
+        let is_within = next.is_some_and(|reached| known.get(&reached) == Some(&true));
+        known.extend(walked.into_iter().map(|directory| (directory, is_within)));
         is_within
     }
 }
 
-fn indexed_fields(inode: &Inode) -> (Option<ClusterTime>, Option<SessionId>, bool) {
+/// The fields of an inode that are in an index, for comparison.
+fn indexed_fields(inode: &Inode) -> impl PartialEq {
     (inode.effective_deadline(), inode.ephemeral(), inode.is_temporary_folder())
 }

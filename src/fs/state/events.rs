@@ -1,4 +1,5 @@
-//! The events of the last entry. They are neither hashed nor exported, and no command depends on them.
+//! The events of the last applied entry, which wait here until the node takes them for its watchers. They are neither
+//! hashed nor exported, and no command depends on them.
 
 use crate::{Event, LogIndex};
 use keelfs_base::limits::ENTRY_EVENTS_BYTES_MAX;
@@ -6,8 +7,9 @@ use keelfs_base::limits::ENTRY_EVENTS_BYTES_MAX;
 #[derive(Clone, Default)]
 pub(crate) struct Events {
     pub(crate) list: Vec<Event>,
+    /// The size of all events in `list`.
     bytes: usize,
-    /// An event could not be recorded, so a rescan stands for all of them.
+    /// An event could not be recorded, or the events are too large. Watchers then get one rescan instead of the list.
     pub(crate) is_incomplete: bool,
 }
 
@@ -18,6 +20,7 @@ impl Events {
         self.list.push(event);
     }
 
+    /// Remove and return the events. `index` is the entry that has produced them.
     pub(crate) fn take(&mut self, index: LogIndex) -> Vec<Event> {
         let Events { list, is_incomplete, .. } = std::mem::take(self);
         if is_incomplete { vec![Event::rescan(index)] } else { list }

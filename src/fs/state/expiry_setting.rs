@@ -1,20 +1,26 @@
-//! A deadline or a default time to live, in one of its forms.
+//! The two settings that make inodes expire: the deadline of an inode, and the default time to live of a directory.
+//!
+//! Each setting has several forms. For example, `default-ttl` can be `1h`, `1h inside` or `1h unchanged`. The last two
+//! make the directory a folder for temporary files (`commands/temporary.rs`).
 
 use serde::{Deserialize, Serialize, Serializer};
 
+/// A deadline (`T` is a cluster time) or a default time to live (`T` is a number of nanoseconds), with its form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub enum ExpirySetting<T> {
     #[default]
     Unset,
     /// A deadline that stays with its inode, or a default for the entries of one directory.
     Plain(T),
-    /// A deadline that holds only inside a folder for temporary files, or the default of such a folder. Since format 15.
+    /// A deadline that holds only inside a folder for temporary files, or the default of such a folder. Since format
+    /// 15.
     Inside(T),
     /// The default of a folder in which each change renews the deadline. No deadline has this form. Since format 16.
     Unchanged(T),
 }
 
 impl<T> ExpirySetting<T> {
+    /// The value, whatever its form.
     pub(crate) fn get(self) -> Option<T> {
         match self {
             ExpirySetting::Unset => None,
@@ -22,6 +28,7 @@ impl<T> ExpirySetting<T> {
         }
     }
 
+    /// The value, if its form is one of those for folders for temporary files.
     pub(crate) fn inside(self) -> Option<T> {
         match self {
             ExpirySetting::Inside(value) | ExpirySetting::Unchanged(value) => Some(value),
@@ -29,7 +36,7 @@ impl<T> ExpirySetting<T> {
         }
     }
 
-    /// What follows the value in an attribute.
+    /// The text that follows the value in an extended attribute.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             ExpirySetting::Unset | ExpirySetting::Plain(_) => "",
@@ -39,7 +46,8 @@ impl<T> ExpirySetting<T> {
     }
 }
 
-/// Earlier formats have an `Option` here. With a tag of one byte, the first two variants keep its encoding and its hash.
+/// Earlier formats have an `Option` in place of this type. A derived `Serialize` would give the hash a tag of four
+/// bytes. With a tag of one byte, `Unset` and `Plain` keep the encoding and the hash of `None` and `Some`.
 impl<T: Serialize> Serialize for ExpirySetting<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

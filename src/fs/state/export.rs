@@ -1,9 +1,12 @@
 //! Export of the whole state as a sequence of bounded items, and import.
 //!
+//! A Raft snapshot is such an export: a node writes the items to a file, and a starting node passes them to an
+//! [`Importer`]. The items have this order (`*`: any number; `?`: at most one):
+//!
 //! ```text
-//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*, Mounts*,
-//! Witnesses?, Schedules?, (Snapshot, Older*)*, End
+//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*,
+//! NextToken?, Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*,
+//! Mounts*, Witnesses?, Schedules?, EarlyDeletion?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -57,11 +60,11 @@ pub enum Item {
     NextToken(u64),
     /// Since format 7.
     Lifetimes(Vec<(SessionId, u64)>),
-    /// These three since format 9.
+    /// `Queues`, `Delegations` and `Shares` exist since format 9.
     Queues(Vec<(SessionId, Queue)>),
     Delegations(Vec<(SessionId, Delegation)>),
     Shares(Vec<((Ino, SessionId), Share)>),
-    /// These three since format 10. The newest snapshot comes first.
+    /// `Schedules`, `Snapshot` and `Older` exist since format 10. The newest snapshot comes first.
     Schedules(Counters, Vec<(Name, Schedule)>),
     Snapshot(SnapshotRecord),
     Older(Vec<Older>),
@@ -69,7 +72,7 @@ pub enum Item {
     Losses(Vec<Loss>),
     /// Since format 12.
     Corrections(Vec<(Ino, u128)>),
-    /// These four since format 13.
+    /// `Courtesies`, `Ended`, `Incidents` and `Mounts` exist since format 13.
     Courtesies(Vec<(SessionId, Courtesy)>),
     Ended(Vec<(SessionId, Session)>),
     Incidents(Vec<((LogIndex, u32), Incident)>),
@@ -80,6 +83,7 @@ pub enum Item {
     EarlyDeletion(EarlyDeletion),
 }
 
+/// The fields of [`State`] that are not in maps, and the hash of the whole state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     format: u32,
@@ -94,52 +98,73 @@ pub struct Header {
 impl State {
     /// The whole state as a sequence of bounded items, in a fixed order.
     pub fn export(&self) -> impl Iterator<Item = Item> + '_ {
+        // Boxed: each link of the chain would otherwise copy this large iterator.
+        let snapshots: Box<dyn Iterator<Item = Item> + Send> = Box::new(self.snapshot_items());
+        once(Item::Header(self.header()))
+            .chain(self.tree_items())
+            .chain(self.session_items())
+            .chain(self.further_items())
+            .chain(snapshots)
+            .chain(once(Item::End))
+    }
+
+    fn tree_items(&self) -> impl Iterator<Item = Item> + '_ {
         let inodes = self.inodes.iter().map(|(ino, inode)| (*ino, inode.clone()));
         let dentries = self.dentries.iter().map(|((parent, name), dentry)| (*parent, name.clone(), *dentry));
         let extents = self.extents.iter().map(|((ino, offset), extent)| (*ino, *offset, *extent));
         let xattrs = self.xattrs.iter().map(|((ino, name), value)| (*ino, name.clone(), value.clone()));
+
+        batches(inodes, |(_, inode)| inode.target_bytes())
+            .map(Item::Inodes)
+            .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
+            .chain(fixed_batches(extents).map(Item::Extents))
+            .chain(batches(xattrs, |(_, name, value)| name.len().saturating_add(value.len())).map(Item::Xattrs))
+    }
+
+    fn session_items(&self) -> impl Iterator<Item = Item> + '_ {
         let sessions = self.sessions.iter().map(|(id, session)| (*id, session.clone()));
         let replies = self.replies.iter().map(|((id, sequence), outcome)| (*id, *sequence, outcome.clone()));
         let orphans = self.orphans.iter().map(|(ino, holders)| (*ino, *holders));
         let holds = self.holds.iter().map(|(key, ())| *key);
+
+        batches(sessions, |(_, session)| session.label.len())
+            .map(Item::Sessions)
+            .chain(batches(replies, |(_, _, outcome)| versions_bytes(outcome)).map(Item::Replies))
+            .chain(fixed_batches(orphans).map(Item::Orphans))
+            .chain(fixed_batches(holds).map(Item::Holds))
+    }
+
+    /// The items from `Nodes` to `Witnesses`.
+    fn further_items(&self) -> impl Iterator<Item = Item> + '_ {
         let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
-        let Delegations { active, shares, queues, losses, .. } = &self.delegations;
-        let Snapshots { schedules, counters, .. } = &self.snapshots;
-        let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));
-        let snapshots = self.with_newer_trees().flat_map(|(snapshot, newer)| {
-            let items = batches(snapshot.tree.older_than(newer), Older::bytes).map(Item::Older);
-            once(Item::Snapshot(snapshot.record.clone())).chain(items)
-        });
-        // Boxed: each link of the chain would otherwise copy this large iterator.
-        let snapshots: Box<dyn Iterator<Item = Item> + Send> = Box::new(snapshots);
-        once(Item::Header(self.header()))
-            .chain(batches(inodes, |(_, inode)| inode.target_bytes()).map(Item::Inodes))
-            .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
-            .chain(batches(extents, |_| 0).map(Item::Extents))
-            .chain(batches(xattrs, |(_, name, value)| name.len().saturating_add(value.len())).map(Item::Xattrs))
-            .chain(batches(sessions, |(_, session)| session.label.len()).map(Item::Sessions))
-            .chain(batches(replies, |(_, _, outcome)| versions_bytes(outcome)).map(Item::Replies))
-            .chain(batches(orphans, |_| 0).map(Item::Orphans))
-            .chain(batches(holds, |_| 0).map(Item::Holds))
-            .chain(batches(nodes, |_| 0).map(Item::Nodes))
+        let lifetimes = self.lifetimes.iter().map(|(id, ns)| (*id, *ns));
+        let corrections = self.corrections.iter().map(|(ino, correction)| (*ino, *correction));
+
+        fixed_batches(nodes)
+            .map(Item::Nodes)
             .chain(batches(locks, |(_, locks)| locks_bytes(locks)).map(Item::Locks))
-            .chain(batches(quotas, |_| 0).map(Item::Quotas))
+            .chain(fixed_batches(quotas).map(Item::Quotas))
             .chain(next_token.map(Item::NextToken))
-            .chain(batches(self.lifetimes.iter().map(|(id, ns)| (*id, *ns)), |_| 0).map(Item::Lifetimes))
-            .chain(batches(queues.iter().map(|(id, queue)| (*id, queue.clone())), |_| 0).map(Item::Queues))
-            .chain(batches(active.iter().map(|(id, it)| (*id, it.clone())), |_| 0).map(Item::Delegations))
-            .chain(batches(shares.iter().map(|(key, share)| (*key, *share)), |_| 0).map(Item::Shares))
-            .chain(batches(losses.iter().map(|(_, loss)| loss.clone()), loss_bytes).map(Item::Losses))
-            .chain(batches(self.corrections.iter().map(|(ino, it)| (*ino, *it)), |_| 0).map(Item::Corrections))
+            .chain(fixed_batches(lifetimes).map(Item::Lifetimes))
+            .chain(delegation_items(&self.delegations))
+            .chain(fixed_batches(corrections).map(Item::Corrections))
             .chain(outage_items(&self.outages))
             .chain(self.witnesses.as_deref().cloned().map(Item::Witnesses))
-            .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
-            .chain(self.snapshots.early_deletion.map(Item::EarlyDeletion))
-            .chain(snapshots)
-            .chain(once(Item::End))
+    }
+
+    fn snapshot_items(&self) -> impl Iterator<Item = Item> + '_ {
+        let Snapshots { schedules, counters, early_deletion, .. } = &self.snapshots;
+        let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));
+        let settings = (self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect()));
+        let trees = self.with_newer_trees().flat_map(|(snapshot, newer)| {
+            let differences = batches(snapshot.tree.older_than(newer), Older::bytes).map(Item::Older);
+            once(Item::Snapshot(snapshot.record.clone())).chain(differences)
+        });
+
+        settings.into_iter().chain(early_deletion.map(Item::EarlyDeletion)).chain(trees)
     }
 
     fn header(&self) -> Header {
@@ -155,13 +180,29 @@ impl State {
     }
 }
 
+fn delegation_items(
+    Delegations { active, shares, queues, losses, .. }: &Delegations,
+) -> impl Iterator<Item = Item> + '_ {
+    let queues = queues.iter().map(|(id, queue)| (*id, queue.clone()));
+    let active = active.iter().map(|(id, delegation)| (*id, delegation.clone()));
+    let shares = shares.iter().map(|(key, share)| (*key, *share));
+    let losses = losses.iter().map(|(_, loss)| loss.clone());
+
+    fixed_batches(queues)
+        .map(Item::Queues)
+        .chain(fixed_batches(active).map(Item::Delegations))
+        .chain(fixed_batches(shares).map(Item::Shares))
+        .chain(batches(losses, loss_bytes).map(Item::Losses))
+}
+
 fn outage_items(Outages { courtesies, mounts, ended, incidents }: &Outages) -> impl Iterator<Item = Item> + '_ {
     let courtesies = courtesies.iter().map(|(id, courtesy)| (*id, *courtesy));
     let ended = ended.iter().map(|(id, session)| (*id, session.clone()));
     let incidents = incidents.iter().map(|(key, incident)| (*key, incident.clone()));
     let mounts = mounts.iter().map(|(id, profile)| (*id, profile.clone()));
     let incident_bytes = |incident: &Incident| incident.label.len().saturating_add(incident.program.name.len());
-    batches(courtesies, |_| 0)
+
+    fixed_batches(courtesies)
         .map(Item::Courtesies)
         .chain(batches(ended, |(_, session)| session.label.len()).map(Item::Ended))
         .chain(batches(incidents, move |(_, incident)| incident_bytes(incident)).map(Item::Incidents))
@@ -192,14 +233,21 @@ fn batches<I: Iterator>(items: I, bytes: impl Fn(&I::Item) -> usize) -> impl Ite
     std::iter::from_fn(move || next_batch(&mut items, &bytes))
 }
 
+/// As [`batches`], for elements of a fixed size.
+fn fixed_batches<I: Iterator>(items: I) -> impl Iterator<Item = Vec<I::Item>> {
+    batches(items, |_| 0)
+}
+
 fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> usize) -> Option<Vec<I::Item>> {
-    let mut batch = vec![items.next()?];
-    let mut weight = batch.first().map_or(0, &bytes);
-    while let Some(item) = items.next_if(|item| {
-        weight = weight.saturating_add(bytes(item)).saturating_add(FIXED_BYTES);
-        weight <= ITEM_BYTES
-    }) {
-        batch.push(item);
+    let first = items.next()?;
+    let mut batch_bytes = bytes(&first);
+    let mut batch = vec![first];
+    while let Some(item) = items.peek() {
+        batch_bytes = batch_bytes.saturating_add(bytes(item)).saturating_add(FIXED_BYTES);
+        if batch_bytes > ITEM_BYTES {
+            break;
+        }
+        batch.extend(items.next());
     }
     Some(batch)
 }
@@ -208,8 +256,10 @@ fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> 
 pub struct Importer {
     state: State,
     header: Option<Header>,
-    /// Newest first. With the first one, `state` is complete and has its derived indexes.
+    /// The snapshots so far, newest first, each with its tree. When the first snapshot arrives, `state` is complete and
+    /// gets its derived indexes.
     snapshots: Vec<(SnapshotRecord, State)>,
+    /// [`Item::End`] has arrived.
     ended: bool,
 }
 
@@ -234,15 +284,26 @@ impl Importer {
             (_, None) => return Err(broken("the header is not the first item")),
             (Item::End, _) => self.ended = true,
             (Item::Snapshot(record), _) => self.begin_snapshot(record)?,
-            (item, _) => match (item, self.snapshots.last_mut()) {
-                (Item::Older(items), Some((_, tree))) => items.into_iter().for_each(|item| tree.put_older(item)),
-                (Item::Older(_), None) | (_, Some(_)) => return Err(broken("the items are not in order")),
-                (item, None) => self.state.import(item)?,
-            },
+            (item, _) => self.add_data(item)?,
         }
         Ok(())
     }
 
+    /// Add an item to the live state, or after the first `Snapshot` to the tree of the snapshot that has arrived last.
+    fn add_data(&mut self, item: Item) -> Result<(), Broken> {
+        match (item, self.snapshots.last_mut()) {
+            (Item::Older(differences), Some((_, tree))) => {
+                for difference in differences {
+                    tree.put_older(difference);
+                }
+                Ok(())
+            }
+            (Item::Older(_), None) | (_, Some(_)) => Err(broken("the items are not in order")),
+            (item, None) => self.state.import(item),
+        }
+    }
+
+    /// Begin the tree of a snapshot as a clone of the next newer tree. The following `Older` items change the clone.
     fn begin_snapshot(&mut self, record: SnapshotRecord) -> Result<(), Broken> {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
@@ -289,6 +350,7 @@ impl Importer {
         if state.hash() != hash {
             return Err(broken(&format!("the hash is {:032x}, expected {hash:032x}", state.hash())));
         }
+        // With snapshots, `begin_snapshot` has computed the indexes already.
         if state.snapshots.all().is_empty() {
             state.derived = state.compute_derived();
         }

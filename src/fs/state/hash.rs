@@ -18,6 +18,7 @@ pub(crate) fn hash_of<T: Serialize + ?Sized>(value: &T) -> u128 {
     xxhash_rust::xxh3::xxh3_128(&out.0)
 }
 
+/// A serializer that appends the canonical bytes of a value to a buffer.
 struct Canonical(Vec<u8>);
 
 impl Canonical {
@@ -156,7 +157,9 @@ impl ser::Serializer for &mut Canonical {
     }
 }
 
-/// Every kind of compound value is its parts in order, without their names.
+/// Implements serde's traits for compound values. Each such value is encoded as its parts in order, without their
+/// names. One line of the input names a trait and its methods; a type in parentheses is that of the ignored name of a
+/// field.
 macro_rules! compound {
     ($($kind:ident: $($method:ident($($name:ty)?)),+;)*) => {$(
         impl ser::$kind for &mut Canonical {

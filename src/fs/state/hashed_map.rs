@@ -50,7 +50,7 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
         Some(old)
     }
 
-    /// Insert an item, or remove it with `None`.
+    /// Insert an item, or remove it if `value` is `None`.
     pub(crate) fn set(&mut self, key: K, value: Option<V>) {
         match value {
             Some(value) => self.insert(key, value),
@@ -58,14 +58,17 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
         };
     }
 
+    /// Insert many items.
     pub(crate) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
         let items: Vec<_> = items.collect();
-        // The items of an export are in order, so they replace nothing that the sum contains.
+        // The items of an export come in order and replace nothing, so their hashes need only be added to the sum.
         if self.map.can_append(&items) {
             self.sum = items.iter().fold(self.sum, |sum, item| sum.wrapping_add(hash_of(item)));
             self.map.extend(items);
         } else {
-            items.into_iter().for_each(|(key, value)| drop(self.insert(key, value)));
+            for (key, value) in items {
+                self.insert(key, value);
+            }
         }
     }
 
@@ -82,7 +85,7 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
         self.map.len()
     }
 
-    /// The contribution of this map to the hash of the state.
+    /// The contribution of this map to the hash of the state: the number of items, and the sum of their hashes.
     pub(crate) fn digest(&self) -> (u64, u128) {
         (self.map.len() as u64, self.sum)
     }
@@ -99,14 +102,20 @@ impl<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize> HashedMap<K, V> {
         self.map.diff(&other.map, from)
     }
 
-    /// Whether the differences account for the sums of both maps.
+    /// Whether [`HashedMap::diff`] finds all differences: applying them to the sum of this map must give the sum of
+    /// `other`.
     pub(crate) fn diff_is_complete(&self, other: &Self) -> bool {
         let hash = |key, value: Option<&V>| value.map_or(0, |value| hash_of(&(key, value)));
-        let change = |sum: u128, (key, own, others)| sum.wrapping_sub(hash(key, own)).wrapping_add(hash(key, others));
-        self.diff(other, None).fold(self.sum, change) == other.sum
+        let mut sum = self.sum;
+        for (key, own, others) in self.diff(other, None) {
+            sum = sum.wrapping_sub(hash(key, own)).wrapping_add(hash(key, others));
+        }
+        sum == other.sum
     }
 
-    /// The differences, for storing them: a missing one would be noticed only after the log is purged.
+    /// As [`HashedMap::diff`], for differences that are stored. A missing difference would be noticed only after the
+    /// log is purged. So the fast comparison is checked against the sums, and all items are compared if the check
+    /// fails.
     pub(crate) fn verified_diff<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Difference<'a, K, V>> {
         if self.diff_is_complete(other) {
             Either::Left(self.diff(other, None))

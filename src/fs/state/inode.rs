@@ -41,20 +41,22 @@ pub struct Inode {
     pub(crate) rare: Rare,
 }
 
-/// The fields that most inodes leave empty.
+/// The fields of an inode that most inodes leave empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RareFields {
     /// When the inode expires.
     pub(crate) deadline: ExpirySetting<ClusterTime>,
     /// The inode is removed when this session ends.
     pub(crate) ephemeral: Option<SessionId>,
-    /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next
-    /// rename: the version of the file that it replaces; 0: the new name is free.
+    /// This field has two meanings, depending on the type of the inode:
+    ///
+    /// * For a directory, it is the last entry that moved the directory ([`Inode::moved`]).
+    /// * For any other inode, it is the precondition of the next rename ([`Inode::replace_if`]).
     pub(crate) replace_if: Option<LogIndex>,
 }
 
-/// [`RareFields`] in the memory of one pointer while all are empty. They are encoded and hashed like fields of the
-/// inode itself.
+/// The storage of [`RareFields`], which takes the memory of only one pointer while all fields are empty. The fields are
+/// encoded and hashed like fields of the inode itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "RareFields", into = "RareFields")]
 pub(crate) struct Rare(Option<Arc<RareFields>>);
@@ -95,6 +97,7 @@ pub enum InodeKind {
         entries: u64,
         /// Cookie of the next new entry; all existing entries have lower ones.
         cookie_next: u64,
+        /// The time to live that new inodes in the directory get.
         default_ttl_ns: ExpirySetting<u64>,
     },
     Symlink {
@@ -137,7 +140,8 @@ impl Inode {
         self.rare.get().deadline.get()
     }
 
-    /// Whether its deadline is that of a folder for temporary files.
+    /// Whether the inode has its deadline from a folder for temporary files. Such a deadline holds only inside the
+    /// folder.
     pub(crate) fn expires_inside(&self) -> bool {
         self.rare.get().deadline.inside().is_some()
     }
@@ -153,20 +157,28 @@ impl Inode {
         self.default_ttl_ns().inside().is_some()
     }
 
+    /// The session at whose end the inode is removed, if any.
     pub(crate) fn ephemeral(&self) -> Option<SessionId> {
         self.rare.get().ephemeral
     }
 
-    /// The precondition of the next rename. A directory has none.
+    /// The precondition of the next rename: the version that the replaced file must have, or 0 if the new name must be
+    /// free. A directory has no such precondition.
     pub(crate) fn replace_if(&self) -> Option<LogIndex> {
         self.rare.get().replace_if.filter(|_| !self.is_directory())
     }
 
-    /// Of a directory: the last entry that gave it another name or other entries as a whole. All that is below it
-    /// counts as changed by that entry, although the inodes there were not. Of the root, it is at least the entry since
-    /// which this is recorded (format 5).
+    /// For a directory, the last entry that gave it another name, or exchanged all its entries. Incremental backups
+    /// count everything below the directory as changed by that entry, although the inodes there did not change. Moves
+    /// are recorded since format 5, so the value of the root is at least the entry that raised the state to that
+    /// format.
     pub(crate) fn moved(&self) -> LogIndex {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
+    }
+
+    /// Record that the entry `index` has [moved](Inode::moved) this directory.
+    pub(crate) fn mark_moved(&mut self, index: LogIndex) {
+        self.rare.update(|rare| rare.replace_if = Some(index));
     }
 
     /// Whether the inode has a name. Inodes without a name are orphans.
@@ -174,9 +186,14 @@ impl Inode {
         self.nlink > 0
     }
 
-    /// Whether it will stay until somebody removes it, or its entries. Snapshots show no other inodes.
+    /// Whether the inode will stay until somebody removes it, or its entries. Snapshots show only such inodes.
     pub(crate) fn is_lasting(&self) -> bool {
-        self.is_linked() && (self.entries() > 0 || self.deadline().is_none() && self.ephemeral().is_none())
+        self.is_linked() && (self.entries() > 0 || !self.is_transient())
+    }
+
+    /// Whether the inode has a deadline or is ephemeral.
+    fn is_transient(&self) -> bool {
+        self.deadline().is_some() || self.ephemeral().is_some()
     }
 
     pub(crate) fn entries(&self) -> u64 {
@@ -238,7 +255,8 @@ impl Inode {
     /// Supplementary groups are not known here, so membership in one does not keep the bit.
     pub(crate) fn drop_privileges(&mut self, who: Credentials) {
         self.mode &= !SETUID;
-        if self.mode & GROUP_EXECUTE != 0 || (who.uid != 0 && who.gid != self.gid) {
+        let may_set_setgid = who.uid == 0 || who.gid == self.gid;
+        if self.mode & GROUP_EXECUTE != 0 || !may_set_setgid {
             self.mode &= !SETGID;
         }
     }

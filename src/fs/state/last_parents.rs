@@ -1,45 +1,50 @@
-//! The directory in which each orphan had its last name. It tells whether a client with a scoped certificate may still read
-//! the orphan, and which restore has replaced it.
+//! The directory in which each orphan had its last name.
 //!
-//! This is neither hashed nor exported, and no command depends on it. So a state that was loaded from a snapshot knows
-//! only the places of later orphans.
+//! An orphan has no path, but two questions need its former place: whether a client with a scoped certificate may still
+//! read the orphan, and which restore has replaced it. For example, `rm -r /a/b` deletes the open file `/a/b/f`. The
+//! last parent of `f` is then `b`, and that of `b` is `a`. The item for `b` stays as long as `f` exists, even when the
+//! inode of `b` is deleted.
+//!
+//! This map is neither hashed nor exported, and no command depends on it. So a state that was loaded from a Raft
+//! snapshot knows only the parents of later orphans.
 
 use crate::Ino;
 use imbl::OrdMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LastParents {
-    directories: OrdMap<Ino, Ino>,
-    /// How many orphans name each directory. The place of a deleted directory is kept as long as there are any.
-    named: OrdMap<Ino, u64>,
+    /// The last parent of each orphan, and of each deleted directory that is still the last parent of an item here.
+    parents: OrdMap<Ino, Ino>,
+    /// For each directory, how many items of `parents` have it as their parent; never 0.
+    child_counts: OrdMap<Ino, u64>,
 }
 
 impl LastParents {
     pub(crate) fn insert(&mut self, orphan: Ino, directory: Ino) {
-        self.directories.insert(orphan, directory);
-        let count = self.named.entry(directory).or_default();
+        self.parents.insert(orphan, directory);
+        let count = self.child_counts.entry(directory).or_default();
         *count = count.saturating_add(1);
     }
 
-    /// The inode is no orphan any more: it was deleted, or has a name again.
+    /// Forget an inode that is no longer an orphan, because it was deleted or has a name again. Also forgets the
+    /// deleted directories that were kept only for this inode. `exists` tells whether the state still has an inode.
     pub(crate) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
-        while !self.named.contains_key(&ino)
-            && let Some(directory) = self.directories.remove(&ino)
-        {
-            match self.named.get(&directory).copied() {
-                Some(count @ 2..) => drop(self.named.insert(directory, count.saturating_sub(1))),
-                _ => drop(self.named.remove(&directory)),
-            }
-            if exists(directory) {
+        while !self.child_counts.contains_key(&ino) {
+            let Some(parent) = self.parents.remove(&ino) else { return };
+            match self.child_counts.get(&parent).copied() {
+                Some(count @ 2..) => self.child_counts.insert(parent, count.saturating_sub(1)),
+                _ => self.child_counts.remove(&parent),
+            };
+            if exists(parent) {
                 return;
             }
-            ino = directory;
+            ino = parent;
         }
     }
 
-    /// The directory of an orphan's last name; if that was removed too, the directory of that one, and so on.
+    /// The last parent of an orphan; if that directory was removed too, its last parent, and so on.
     pub(crate) fn above(&self, orphan: Ino) -> impl Iterator<Item = Ino> + '_ {
-        let directory = |ino: &Ino| self.directories.get(ino).copied();
+        let directory = |ino: &Ino| self.parents.get(ino).copied();
         std::iter::successors(directory(&orphan), directory)
     }
 }

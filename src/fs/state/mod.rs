@@ -1,8 +1,11 @@
 //! The whole file system at one log index: the data, its invariants, and the functions that change a single item.
 //!
+//! The state is a set of ordered maps. For example, the file `/a` with one write is an item in `inodes`, an item in
+//! `dentries` with the key (root, `a`), and an item in `extents` with the key (its inode, offset 0).
+//!
 //! All maps are persistent, so a clone of the state is cheap: it copies a few references, and later changes do not
-//! affect it. The other files of this module change inodes, dentries, extents and sessions only through `put_*`,
-//! `remove_*` and `update_*` below, which also update the derived indexes. Each map maintains its own hash.
+//! affect it. All other files change inodes, dentries, extents and sessions only through `put_*`, `remove_*` and
+//! `update_*` below, which also update the derived indexes. Each map maintains its own hash.
 //!
 //! Decision: maps over the whole tree (dentries by directory and name, extents by file and offset) instead of maps in
 //! each inode. With a million small files, the latter would mean a million nearly empty tree nodes of half a kilobyte
@@ -11,6 +14,7 @@
 pub mod delegations;
 pub mod derived;
 pub mod events;
+pub mod expiry_setting;
 pub mod export;
 pub mod hash;
 pub mod hashed_map;
@@ -21,7 +25,6 @@ pub mod older;
 pub mod outages;
 pub mod packed_map;
 pub mod records;
-pub mod expiry_setting;
 pub mod snapshots;
 mod times;
 pub mod totals;
@@ -30,8 +33,8 @@ pub mod trees;
 pub mod witnesses;
 
 use crate::{
-    Attributes, ClusterTime, Credentials, FORMAT_MIN, FileKind, Ino, LogIndex, Name, Outcome, Quota, Refusal, Reply,
-    Sequence, SessionId, Timestamp,
+    Attributes, ClusterTime, Credentials, DELEGATIONS_FORMAT, FORMAT_MIN, FileKind, Ino, LogIndex, Name,
+    OUTAGES_FORMAT, Outcome, Quota, Refusal, Reply, SNAPSHOTS_FORMAT, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
 use delegations::{Delegation, Delegations};
@@ -53,6 +56,8 @@ use totals::{Counted, Total, Totals};
 use witnesses::Witnesses;
 
 /// The whole file system at one log index. Cloning copies a few references (persistent maps).
+///
+/// The state has these invariants, which [`State::check`] verifies and other comments cite by number:
 ///
 /// I1  Every dentry is in an existing directory and refers to an existing inode.
 /// I2  The `nlink` of a file is the number of its dentries. A directory with a name has exactly one dentry (the root
@@ -90,8 +95,11 @@ pub struct State {
     /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that
     /// came with format N apply only if `format >= N`, so that nodes with different builds get equal results.
     pub(super) format: u32,
+    /// The index of the last applied entry.
     pub(super) applied: LogIndex,
+    /// The cluster time of the last applied entry.
     pub(super) cluster: ClusterTime,
+    /// The wall time of the last applied entry, adjusted by [`State::next_wall`].
     pub(super) wall: Timestamp,
     /// The wall clock of the leader that proposed the last entry, unadjusted. Only queries use it; it is neither hashed
     /// nor exported.
@@ -99,10 +107,14 @@ pub struct State {
     pub(super) next_ino: u64,
     pub(super) next_node: u64,
     pub(super) inodes: HashedMap<Ino, Inode>,
+    /// Directory entries, by directory and name.
     pub(super) dentries: HashedMap<(Ino, Name), Dentry>,
+    /// Extents, by file and offset in the file.
     pub(super) extents: HashedMap<(Ino, u64), Extent>,
+    /// The values of extended attributes, by inode and name.
     pub(super) xattrs: HashedMap<(Ino, Bytes), Bytes>,
     pub(super) sessions: HashedMap<SessionId, Session>,
+    /// The results of requests, which are kept in case a request arrives again.
     pub(super) replies: HashedMap<(SessionId, Sequence), Outcome>,
     /// Number of sessions that may have each orphan open.
     pub(super) orphans: HashedMap<Ino, u32>,
@@ -112,19 +124,19 @@ pub struct State {
     pub(super) locks: Locks,
     /// Since format 5.
     pub(super) quotas: HashedMap<Ino, Quota>,
-    /// In nanoseconds, of the sessions that have chosen one. Since format 7.
+    /// How long a session may be silent, in nanoseconds, for the sessions that have chosen a lifetime. Since format 7.
     pub(super) lifetimes: HashedMap<SessionId, u64>,
     /// Since format 9.
     pub(super) delegations: Delegations,
     /// Since format 10.
     pub(super) snapshots: Snapshots<State>,
-    /// For [`State::data_fingerprint`], of the files that were rewritten. Since format 12.
+    /// For each defragmented file, the value that keeps its [`State::data_fingerprint`] unchanged. Since format 12.
     pub(super) corrections: HashedMap<Ino, u128>,
     /// Since format 13.
     pub(super) outages: Outages,
     /// Since format 14.
     pub(super) witnesses: Option<Arc<Witnesses>>,
-    /// This is the tree of a snapshot. Its lookups find only [lasting](Inode::is_lasting) inodes.
+    /// Whether this is the tree of a snapshot. Lookups in a snapshot find only [lasting](Inode::is_lasting) inodes.
     pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
     pub(super) last_parents: LastParents,
@@ -145,12 +157,15 @@ pub(super) struct Entry {
     pub(super) clock: Timestamp,
     pub(super) session: SessionId,
     pub(super) credentials: Credentials,
-    /// Of a queued change: where its data begins in the body, and the number of the inode that it creates.
+    /// Where the data of the command begins in the body. Only the changes in a write-behind entry share a body, so this
+    /// is 0 for all other commands.
     pub(super) body_offset: u32,
+    /// The number that the client has chosen for the inode that a queued change creates.
     pub(super) made: Option<Ino>,
 }
 
 impl Entry {
+    /// The cluster time `ns` nanoseconds after this entry.
     pub(super) fn deadline_after(&self, ns: u64) -> ClusterTime {
         ClusterTime(self.now.0.saturating_add(ns))
     }
@@ -242,40 +257,51 @@ impl State {
 
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        let hash = self.hash_without_witnesses();
-        let hash = self.witnesses.as_ref().map_or(hash, |witnesses| hash_of(&(hash, witnesses)));
-        self.snapshots.early_deletion.map_or(hash, |deletion| hash_of(&(hash, deletion)))
+        // An absent part leaves the hash as it was in the formats before that part.
+        let mut hash = self.hash_by_format();
+        if let Some(witnesses) = &self.witnesses {
+            hash = hash_of(&(hash, witnesses));
+        }
+        if let Some(deletion) = self.snapshots.early_deletion {
+            hash = hash_of(&(hash, deletion));
+        }
+        hash
     }
 
-    fn hash_without_witnesses(&self) -> u128 {
-        match self.format {
-            FORMAT_MIN => self.hash_of_items(),
-            format @ 3..=4 => hash_of(&(self.hash_of_items(), format)),
-            format @ 5 => hash_of(&(self.hash_of_items(), format, self.quotas.digest())),
-            format @ 6 => hash_of(&(self.hash_of_items(), format, self.quotas.digest(), self.locks.next_token())),
-            format => {
-                let maps = [self.quotas.digest(), self.lifetimes.digest()];
-                let hash = hash_of(&(self.hash_of_items(), format, maps, self.locks.next_token()));
-                match format {
-                    ..crate::DELEGATIONS_FORMAT => hash,
-                    crate::DELEGATIONS_FORMAT => hash_of(&(hash, self.delegations.digests())),
-                    crate::SNAPSHOTS_FORMAT => hash_of(&(hash, self.delegations.digests(), self.snapshots.digest())),
-                    _ => {
-                        let losses = self.delegations.losses.digest();
-                        let hash = hash_of(&(hash, self.delegations.digests(), self.snapshots.digest(), losses));
-                        let hash = self.with_corrections(hash);
-                        if format < crate::OUTAGES_FORMAT { hash } else { hash_of(&(hash, self.outages.digests())) }
-                    }
-                }
+    /// The hash of the parts that every state of this format has. Nodes with different builds compare hashes, so the
+    /// formula of a released format never changes.
+    fn hash_by_format(&self) -> u128 {
+        let format = self.format;
+        let items = self.hash_of_items();
+        let quotas = self.quotas.digest();
+        let next_token = self.locks.next_token();
+        let base = match format {
+            FORMAT_MIN => items,
+            3..=4 => hash_of(&(items, format)),
+            5 => hash_of(&(items, format, quotas)),
+            6 => hash_of(&(items, format, quotas, next_token)),
+            _ => hash_of(&(items, format, [quotas, self.lifetimes.digest()], next_token)),
+        };
+
+        let delegations = self.delegations.digests();
+        match format {
+            ..DELEGATIONS_FORMAT => base,
+            DELEGATIONS_FORMAT => hash_of(&(base, delegations)),
+            SNAPSHOTS_FORMAT => hash_of(&(base, delegations, self.snapshots.digest())),
+            _ => {
+                let losses = self.delegations.losses.digest();
+                let hash = self.with_corrections(hash_of(&(base, delegations, self.snapshots.digest(), losses)));
+                if format < OUTAGES_FORMAT { hash } else { hash_of(&(hash, self.outages.digests())) }
             }
         }
     }
 
-    /// Without corrections, a hash stays that of the formats before them.
+    /// Add the corrections to a hash. If there are none, the hash stays as it was in the formats before corrections.
     fn with_corrections(&self, hash: u128) -> u128 {
         if self.corrections.len() == 0 { hash } else { hash_of(&(hash, self.corrections.digest())) }
     }
 
+    /// The hash of the parts that the oldest format has.
     fn hash_of_items(&self) -> u128 {
         hash_of(&(
             (self.applied, self.cluster, self.wall, self.next_ino, self.next_node),
@@ -328,10 +354,9 @@ impl State {
     }
 
     pub(super) fn dentry(&self, parent: Ino, name: &Name) -> Option<Dentry> {
-        self.dentries
-            .get(&(parent, name.clone()))
-            .copied()
-            .filter(|dentry| !self.is_snapshot || self.inode(dentry.ino).is_ok())
+        let dentry = *self.dentries.get(&(parent, name.clone()))?;
+        let is_visible = !self.is_snapshot || self.inode(dentry.ino).is_ok();
+        is_visible.then_some(dentry)
     }
 
     pub(super) fn attributes(&self, ino: Ino) -> Result<Attributes, Refusal> {
@@ -345,12 +370,13 @@ impl State {
 
     /// Whether any file, orphans and snapshots included, has data in the body of this entry.
     pub fn refers_to(&self, index: LogIndex) -> bool {
-        let may_have =
-            |tree: &&State| !tree.is_snapshot || tree.applied > index && !bugs::is_enabled(Bug::SnapshotDataFreed);
-        self.trees().take_while(may_have).any(|tree| tree.derived.bodies.contains_key(&index))
+        // The trees come newest first, and a snapshot cannot refer to an entry that follows it.
+        let may_refer =
+            |tree: &&State| !tree.is_snapshot || (tree.applied > index && !bugs::is_enabled(Bug::SnapshotDataFreed));
+        self.trees().take_while(may_refer).any(|tree| tree.derived.bodies.contains_key(&index))
     }
 
-    /// About how many bytes of this body files use, in the newest tree that has it.
+    /// About how many bytes of this body files use, in the newest tree that refers to the body.
     pub fn used_bytes(&self, index: LogIndex) -> u64 {
         let used = self.trees().find_map(|tree| tree.derived.bodies.get(&index).copied());
         used.unwrap_or(0).min(BODY_BYTES_MAX as u64)
@@ -358,28 +384,32 @@ impl State {
 
     /// Indexes, from `from` on and ascending, of all entries whose bodies hold data of files.
     pub fn live_bodies(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
-        self.trees().map(move |tree| tree.derived.bodies.range(from..).map(|(index, _)| *index)).kmerge().dedup()
+        let per_tree = self.trees().map(move |tree| tree.derived.bodies.range(from..).map(|(index, _)| *index));
+        per_tree.kmerge().dedup()
     }
 
     /// The derived indexes, computed from the replicated maps. O(n).
     pub(super) fn compute_derived(&self) -> Derived {
         let mut derived = Derived::new(&self.dentries, &self.extents);
-        self.inodes.iter().for_each(|(ino, inode)| derived.add_inode(*ino, inode));
-        self.sessions
-            .iter()
-            .for_each(|(id, session)| _ = derived.session_deadlines.insert((self.deadline_of(*id, session), *id)));
+        for (ino, inode) in self.inodes.iter() {
+            derived.add_inode(*ino, inode);
+        }
+        for (id, session) in self.sessions.iter() {
+            derived.session_deadlines.insert((self.deadline_of(*id, session), *id));
+        }
         derived.totals = (self.quotas.len() > 0).then(|| self.count_totals());
         derived
     }
 
     fn count_totals(&self) -> Totals {
         Totals::count(self.dentries.iter().filter_map(|((directory, _), dentry)| {
-            let (ino, inode) = (dentry.ino, self.inodes.get(&dentry.ino)?);
+            let ino = dentry.ino;
+            let inode = self.inodes.get(&ino)?;
             Some(Counted { directory: *directory, ino, is_directory: inode.is_directory(), bytes: inode.allocated() })
         }))
     }
 
-    /// What a name of this inode adds to the total of its directory.
+    /// What a name of this inode adds to the total of its directory: the name, its data, and everything below it.
     pub(super) fn weight(&self, ino: Ino) -> Total {
         let bytes = self.inodes.get(&ino).map_or(0, |inode| inode.allocated());
         Total::file(bytes).plus(self.derived.total(ino))
@@ -439,15 +469,18 @@ impl State {
         }
     }
 
+    /// Update the totals after the dentry `old` in this directory was replaced by `new`.
     fn recount_name(&mut self, parent: Ino, old: Option<Dentry>, new: Option<Dentry>) {
         if self.derived.totals.is_some() {
             let total = |dentry: Option<Dentry>| dentry.map_or(Total::ZERO, |dentry| self.weight(dentry.ino));
-            let (old, new) = (total(old), total(new));
-            self.derived.recount(parent, old, new);
+            let removed = total(old);
+            let added = total(new);
+            self.derived.recount(parent, removed, added);
         }
     }
 
-    /// Change many names without a walk to the root for each one. The caller updates the totals.
+    /// Run `change` without updating the totals, which would cost a walk to the root for each changed name. The caller
+    /// updates the totals itself.
     pub(super) fn without_totals(&mut self, change: impl FnOnce(&mut State)) {
         let totals = self.derived.totals.take();
         change(self);
@@ -457,10 +490,11 @@ impl State {
     /// Set the quota of a directory, or remove it with `None`.
     pub(super) fn put_quota(&mut self, ino: Ino, quota: Option<Quota>) {
         self.quotas.set(ino, quota);
-        match (self.quotas.len(), self.derived.totals.is_some()) {
-            (0, true) => self.derived.totals = None,
-            (1.., false) => self.derived.totals = Some(self.count_totals()),
-            _ => {}
+        // The totals exist only while there are quotas.
+        if self.quotas.len() == 0 {
+            self.derived.totals = None;
+        } else if self.derived.totals.is_none() {
+            self.derived.totals = Some(self.count_totals());
         }
     }
 
@@ -477,7 +511,7 @@ impl State {
         }
     }
 
-    /// When a session ends if it stays idle.
+    /// When a session ends if it stays silent.
     pub(super) fn deadline_of(&self, id: SessionId, session: &Session) -> ClusterTime {
         ClusterTime(session.last_seen.0.saturating_add(self.lifetime(id).unwrap_or(SESSION_TTL_NS)))
     }
@@ -490,14 +524,19 @@ impl State {
     /// Begin or change the delegation of a session, or end it with `None`.
     pub(super) fn put_delegation(&mut self, id: SessionId, delegation: Option<Delegation>) {
         let Some(session) = self.sessions.get(&id) else { return };
+        // A delegation has its own lifetime, so the deadline of the session may change.
         self.derived.session_deadlines.remove(&(self.deadline_of(id, session), id));
+
         let Delegations { active, shares, .. } = &mut self.delegations;
         if let Some(delegation) = delegation {
             active.insert(id, delegation);
-        } else if active.remove(&id).is_some() {
-            let all = std::mem::take(shares);
-            shares.extend(all.iter().filter(|((_, of), _)| *of != id).map(|(key, share)| (*key, *share)));
+        } else if active.contains(&id) {
+            active.remove(&id);
+            let old_shares = std::mem::take(shares);
+            let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
+            shares.extend(of_others.map(|(key, share)| (*key, *share)));
         }
+
         self.derived.session_deadlines.insert((self.deadline_of(id, session), id));
     }
 
@@ -507,10 +546,12 @@ impl State {
 
     pub(super) fn put_session(&mut self, id: SessionId, session: Session) {
         let deadline = self.deadline_of(id, &session);
-        match self.sessions.insert(id, session).map(|old| self.deadline_of(id, &old)) {
-            Some(old) if old == deadline => return,
-            Some(old) => drop(self.derived.session_deadlines.remove(&(old, id))),
-            None => {}
+        if let Some(old) = self.sessions.insert(id, session) {
+            let old_deadline = self.deadline_of(id, &old);
+            if old_deadline == deadline {
+                return;
+            }
+            self.derived.session_deadlines.remove(&(old_deadline, id));
         }
         self.derived.session_deadlines.insert((deadline, id));
     }
@@ -523,6 +564,7 @@ impl State {
     }
 }
 
+/// The inode of the root in a new state.
 pub(super) fn root() -> Inode {
     Inode {
         kind: InodeKind::EMPTY_DIRECTORY,

@@ -1,4 +1,8 @@
-//! How a snapshot is exported: as what turns the next newer tree into its own. So an import shares the rest again.
+//! How the tree of a snapshot is exported: as its differences from the next newer tree.
+//!
+//! For example, one file was deleted since the newest snapshot. The export of that snapshot contains only the inode,
+//! the dentry and the extents of the file, and the old inode of its directory. An import clones the live tree and
+//! applies these differences, so the two trees share all other items in memory, as they did before the export.
 
 use super::State;
 use super::inode::Inode;
@@ -7,7 +11,7 @@ use crate::{Ino, Name, Quota};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// An item as the older tree has it. `None`: it has none.
+/// One difference: a key, and its value in the older tree. `None` means that the older tree lacks the key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Older {
     Inode(Ino, Option<Inode>),
@@ -20,7 +24,7 @@ pub enum Older {
 }
 
 impl Older {
-    /// The length of its names and values.
+    /// The length of the names and values in this item, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Older::Inode(_, inode) => inode.as_ref().map_or(0, Inode::target_bytes),
@@ -32,23 +36,33 @@ impl Older {
 }
 
 impl State {
+    /// The differences that turn the tree `newer` into this tree.
     pub(super) fn older_than<'a>(&'a self, newer: &'a State) -> impl Iterator<Item = Older> {
-        let inodes = self.inodes.verified_diff(&newer.inodes).map(|(ino, old, _)| Older::Inode(*ino, old.cloned()));
-        // All removals come first: after an exchange of entries, a cookie belongs to another name.
+        let inodes = self.inodes.verified_diff(&newer.inodes);
         let dentries = || self.dentries.verified_diff(&newer.dentries);
+        let extents = self.extents.verified_diff(&newer.extents);
+        let xattrs = self.xattrs.verified_diff(&newer.xattrs);
+        let quotas = self.quotas.verified_diff(&newer.quotas);
         let corrections = self.corrections.verified_diff(&newer.corrections);
+
+        // All differing dentries are removed before any is added. After an exchange of entries, a cookie belongs to
+        // another name, and a later removal would delete that name from the index of cookies.
+        let removed_dentries = dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None)));
+        let added_dentries =
+            dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old))));
+
         inodes
-            .chain(dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None))))
-            .chain(dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old)))))
-            .chain(self.extents.verified_diff(&newer.extents).map(|(key, old, _)| Older::Extent(*key, old.copied())))
-            .chain(
-                self.xattrs.verified_diff(&newer.xattrs).map(|(key, old, _)| Older::Xattr(key.clone(), old.cloned())),
-            )
-            .chain(self.quotas.verified_diff(&newer.quotas).map(|(ino, old, _)| Older::Quota(*ino, old.copied())))
+            .map(|(ino, old, _)| Older::Inode(*ino, old.cloned()))
+            .chain(removed_dentries)
+            .chain(added_dentries)
+            .chain(extents.map(|(key, old, _)| Older::Extent(*key, old.copied())))
+            .chain(xattrs.map(|(key, old, _)| Older::Xattr(key.clone(), old.cloned())))
+            .chain(quotas.map(|(ino, old, _)| Older::Quota(*ino, old.copied())))
             .chain(corrections.map(|(ino, old, _)| Older::Correction(*ino, old.copied())))
     }
 
-    /// A snapshot has no indexes of deadlines and no totals.
+    /// Apply one difference to the tree of a snapshot. Inodes and quotas are set directly, because a snapshot has
+    /// neither indexes of deadlines nor totals to update.
     pub(super) fn put_older(&mut self, item: Older) {
         match item {
             Older::Inode(ino, inode) => self.inodes.set(ino, inode),

@@ -9,12 +9,13 @@
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use itertools::Itertools;
+use itertools::{EitherOrBoth, Itertools};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-/// The first change after a clone copies a whole run. Longer runs save little memory.
+/// The most items in a run. The first change after a clone copies a whole run, and longer runs would save little
+/// memory.
 pub(crate) const RUN_ITEMS_MAX: usize = 32;
 
 type Run<K, V> = Arc<Vec<(K, V)>>;
@@ -63,15 +64,23 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
 
     /// Insert an item. Returns the value that it replaced.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let first = self.run_of(&key).map(|(first, _)| first.clone()).unwrap_or_else(|| self.begin_at(key.clone()));
-        let run = self.runs.get_mut(&first)?;
+        let run_key = match self.run_of(&key) {
+            Some((run_key, _)) => run_key.clone(),
+            None => self.lower_first_key(key.clone()),
+        };
+        let run = self.runs.get_mut(&run_key)?;
+
         match search(run, &key) {
-            Ok(at) => writable(run, 0).get_mut(at).map(|(_, old)| std::mem::replace(old, value)),
-            Err(at) if run.len() < RUN_ITEMS_MAX => {
-                writable(run, 1).insert(at, (key, value));
+            Ok(position) => {
+                let (_, old) = writable(run).get_mut(position)?;
+                Some(std::mem::replace(old, value))
+            }
+            Err(position) if run.len() < RUN_ITEMS_MAX => {
+                writable_with_space(run, 1).insert(position, (key, value));
                 self.len = self.len.saturating_add(1);
                 None
             }
+            // The run is full. Split it in two, and try again.
             Err(_) => {
                 let (lower, upper) = run.split_at(RUN_ITEMS_MAX / 2);
                 let upper = upper.to_vec();
@@ -83,12 +92,14 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        let (first, run) = self.run_of(key)?;
-        let (at, first) = (search(run, key).ok()?, first.clone());
-        let run = writable(self.runs.get_mut(&first)?, 0);
-        let (_, value) = run.remove(at);
+        let (run_key, run) = self.run_of(key)?;
+        let position = search(run, key).ok()?;
+        let run_key = run_key.clone();
+
+        let run = writable(self.runs.get_mut(&run_key)?);
+        let (_, value) = run.remove(position);
         if run.is_empty() {
-            self.runs.remove(&first);
+            self.runs.remove(&run_key);
         }
         self.len = self.len.saturating_sub(1);
         Some(value)
@@ -110,13 +121,15 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
                 self.len = self.len.saturating_add(run.len());
                 self.add_run(run);
             } else {
-                run.into_iter().for_each(|(key, value)| drop(self.insert(key, value)));
+                for (key, value) in run {
+                    self.insert(key, value);
+                }
             }
         }
     }
 
-    /// The run to which a key belongs, with its own key. The last run is tried first: new items are usually there, a
-    /// small map has no other, and a search allocates.
+    /// The run to which a key belongs, with the key of that run. `None` if the key is below all runs. The last run is
+    /// tried first: new items are usually there, a small map has no other run, and a search allocates.
     fn run_of(&self, key: &K) -> Option<(&K, &Run<K, V>)> {
         match self.runs.get_max()? {
             (first, run) if first <= key => Some((first, run)),
@@ -124,8 +137,9 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         }
     }
 
-    /// Make the first run begin at a lower key, and return that. In an empty map, the caller must fill the new run.
-    fn begin_at(&mut self, key: K) -> K {
+    /// Give the first run this lower key, and return the key. In an empty map this adds an empty run, which the caller
+    /// must fill.
+    fn lower_first_key(&mut self, key: K) -> K {
         let first = self.runs.get_min().map(|(first, _)| first.clone());
         let run = first.and_then(|first| self.runs.remove(&first)).unwrap_or_default();
         self.runs.insert(key.clone(), run);
@@ -139,7 +153,8 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 }
 
-/// A key, and its values in two maps.
+/// A key, its value in the first of two compared maps, and its value in the second. `None` means that the map lacks the
+/// key.
 pub(crate) type Difference<'a, K, V> = (&'a K, Option<&'a V>, Option<&'a V>);
 
 impl<K: Ord + Clone, V: Clone + Eq> PackedMap<K, V> {
@@ -148,6 +163,7 @@ impl<K: Ord + Clone, V: Clone + Eq> PackedMap<K, V> {
         differing(self.unshared(other, from.clone()), other.unshared(self, from))
     }
 
+    /// The items in those runs of this map that `other` does not have in the same form, from a key on.
     fn unshared<'a>(&'a self, other: &'a Self, from: Option<K>) -> impl Iterator<Item = (&'a K, &'a V)> {
         let range = (from.map_or(Unbounded, Included), Unbounded);
         let items = self.runs.diff(&other.runs).flat_map(move |difference| match difference {
@@ -163,9 +179,10 @@ pub(crate) fn differing<'a, K: Ord + 'a, V: Eq + 'a>(
     one: impl Iterator<Item = (&'a K, &'a V)>,
     other: impl Iterator<Item = (&'a K, &'a V)>,
 ) -> impl Iterator<Item = Difference<'a, K, V>> {
-    one.merge_join_by(other, |a, b| a.0.cmp(b.0)).filter_map(|pair| {
-        let (a, b) = pair.left_and_right();
-        (a != b).then_some((a.or(b)?.0, a.map(|item| item.1), b.map(|item| item.1)))
+    one.merge_join_by(other, |(a, _), (b, _)| a.cmp(b)).filter_map(|pair| match pair {
+        EitherOrBoth::Left((key, value)) => Some((key, Some(value), None)),
+        EitherOrBoth::Right((key, value)) => Some((key, None, Some(value))),
+        EitherOrBoth::Both((key, first), (_, second)) => (first != second).then_some((key, Some(first), Some(second))),
     })
 }
 
@@ -187,9 +204,14 @@ impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for PackedMap<K, V> {
     }
 }
 
-/// A run that no clone shares, with space for `more` items. Its capacity is a power of two, because allocations of
-/// many different sizes leave gaps in the heap.
-fn writable<K: Clone, V: Clone>(run: &mut Run<K, V>, more: usize) -> &mut Vec<(K, V)> {
+/// The items of a run, for changing them. The run is copied first if a clone of the map shares it.
+fn writable<K: Clone, V: Clone>(run: &mut Run<K, V>) -> &mut Vec<(K, V)> {
+    writable_with_space(run, 0)
+}
+
+/// As [`writable`], with space for `more` items. The capacity is the next power of two, because allocations of many
+/// different sizes leave gaps in the heap.
+fn writable_with_space<K: Clone, V: Clone>(run: &mut Run<K, V>, more: usize) -> &mut Vec<(K, V)> {
     let capacity = run.len().saturating_add(more).next_power_of_two();
     if run.capacity() != capacity || Arc::get_mut(run).is_none() {
         let mut copy = Vec::with_capacity(capacity);
@@ -203,9 +225,12 @@ fn search<K: Ord, V>(run: &[(K, V)], key: &K) -> Result<usize, usize> {
     run.binary_search_by(|(other, _)| other.cmp(key))
 }
 
+/// The items of a run whose keys are in the range.
 fn within<'a, K: Ord, V>(run: &'a [(K, V)], range: &impl RangeBounds<K>) -> &'a [(K, V)] {
-    let from = run.partition_point(|(key, _)| !(range.start_bound(), Unbounded).contains(key));
-    let to = run.partition_point(|(key, _)| (Unbounded, range.end_bound()).contains(key));
+    let from_start = (range.start_bound(), Unbounded);
+    let up_to_end = (Unbounded, range.end_bound());
+    let from = run.partition_point(|(key, _)| !from_start.contains(key));
+    let to = run.partition_point(|(key, _)| up_to_end.contains(key));
     run.get(from..to).unwrap_or_default()
 }
 

@@ -16,33 +16,42 @@ pub struct Dentry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     pub(crate) length: u32,
+    /// The entry whose body has the data.
     pub(crate) index: LogIndex,
-    /// Start of the range in the body.
+    /// Where the data starts in the body.
     pub(crate) offset: u32,
 }
 
 impl Extent {
+    /// The offset in the file at which the extent ends, if it begins at `start`.
     pub(crate) fn end(&self, start: u64) -> u64 {
         start.saturating_add(u64::from(self.length))
     }
 
-    /// The part of an extent at `start` that is within `from..to`, with the start of that part. `None` if there is
-    /// none.
+    /// Cut the extent, which begins at the file offset `start`, to the range `from..to` of the file. Returns the
+    /// remaining part with its file offset, or `None` if nothing remains.
     pub(crate) fn clip(&self, start: u64, from: u64, to: u64) -> Option<(u64, Extent)> {
-        let (first, last) = (start.max(from), self.end(start).min(to));
-        let length = u32::try_from(last.checked_sub(first)?).ok().filter(|length| *length > 0)?;
-        let skipped = u32::try_from(first.saturating_sub(start)).ok()?;
-        Some((first, Extent { length, offset: self.offset.saturating_add(skipped), ..*self }))
+        let part_start = start.max(from);
+        let part_end = self.end(start).min(to);
+        if part_end <= part_start {
+            return None;
+        }
+        let length = u32::try_from(part_end.saturating_sub(part_start)).ok()?;
+        let skipped = u32::try_from(part_start.saturating_sub(start)).ok()?;
+        Some((part_start, Extent { length, offset: self.offset.saturating_add(skipped), ..*self }))
     }
 }
 
+/// The session of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
+    /// The client's description of itself, for users.
     pub(crate) label: Arc<str>,
-    /// Cluster time of its last request.
+    /// The cluster time of the last request that has renewed the session.
     pub(crate) last_seen: ClusterTime,
+    /// The client needs no reply with a lower sequence number.
     pub(crate) first_outstanding: Sequence,
-    /// Number of replies that are kept for it.
+    /// The number of replies that are kept for the session.
     pub(crate) kept: u32,
 }
 

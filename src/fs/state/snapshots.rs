@@ -1,4 +1,8 @@
-//! The snapshots of the tree. Each has a `Tree`: a clone of the state without its sessions, locks and nodes.
+//! The list of snapshots, and their schedules.
+//!
+//! A snapshot is a [`SnapshotRecord`] and a tree: a clone of the state without its sessions, locks and nodes. The clone
+//! shares all unchanged items with the live state. The type parameter `Tree` is always `State`, which this file
+//! therefore need not import.
 
 use super::hash::hash_of;
 use super::hashed_map::HashedMap;
@@ -12,19 +16,22 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct Snapshots<Tree> {
     /// Oldest first.
     list: Arc<Vec<Snapshot<Tree>>>,
-    /// Always the sum of the hashes of the records in the list.
+    /// The sum of the hashes of the records in the list.
     hash: u128,
     pub schedules: HashedMap<Name, Schedule>,
     pub counters: Counters,
-    /// The latest one.
+    /// When scheduled snapshots were last deleted to make room.
     pub early_deletion: Option<EarlyDeletion>,
 }
 
+/// The numbers that belong to all snapshots together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
+    /// Where the search for the number of the next snapshot begins.
     pub(crate) next_number: u32,
+    /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied while there were snapshots.
+    /// How many extents were copied between files while there were snapshots. The estimate of their memory needs this.
     pub(crate) shared_extents: u64,
 }
 
@@ -32,27 +39,31 @@ pub struct Counters {
 pub(crate) struct Snapshot<Tree> {
     pub record: SnapshotRecord,
     pub tree: Arc<Tree>,
-    /// Caches the charge against the next newer snapshot. Clones of the state share the cell, so a snapshot must get a
-    /// new cell whenever its successor changes.
+    /// Caches the *charge*: the estimated memory that this snapshot takes beyond the next newer snapshot. Clones of the
+    /// state share the cell, so a snapshot must get a new cell whenever its successor changes.
     pub charge: Arc<OnceLock<u64>>,
 }
 
+/// The metadata of one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotRecord {
     pub(crate) name: Name,
+    /// The schedule that has taken the snapshot. `None` for a manual snapshot.
     pub(crate) schedule: Option<Name>,
-    /// A part of the numbers of its inodes.
+    /// Identifies the snapshot in the numbers of its inodes.
     pub(crate) number: u32,
+    /// The entry that has taken the snapshot. `cluster` and `clock` are the times of that entry.
     pub(crate) index: LogIndex,
     pub(crate) cluster: ClusterTime,
     pub(crate) clock: Timestamp,
+    /// [`Counters::shared_extents`] at that entry.
     pub(crate) shared_extents: u64,
-    /// See [`super::State::tree_hash`].
+    /// The [hash of the tree](super::State::tree_hash) at that entry.
     pub(crate) hash: u128,
 }
 
 impl SnapshotRecord {
-    /// Whether the cluster may delete this snapshot to make room.
+    /// Whether the cluster may delete this snapshot to make room. `spared` are the indexes of snapshots that must stay.
     pub(crate) fn is_expendable(&self, spared: &BTreeSet<LogIndex>) -> bool {
         self.schedule.is_some() && !spared.contains(&self.index)
     }
@@ -73,11 +84,11 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.list.iter().map(|snapshot| &snapshot.record)
     }
 
-    /// It must be the newest one.
+    /// Add a snapshot, which must be newer than all others.
     pub fn push(&mut self, record: SnapshotRecord, tree: Tree) {
         self.hash = self.hash.wrapping_add(hash_of(&record));
         let list = Arc::make_mut(&mut self.list);
-        // In a clone of the state, another snapshot may follow it.
+        // The last snapshot gets a successor. In a clone of the state, which shares the cell, it may get another one.
         if let Some(older) = list.last_mut() {
             older.charge = Arc::default();
         }
@@ -89,6 +100,7 @@ impl<Tree: Clone> Snapshots<Tree> {
         for snapshot in self.list.iter() {
             if is_removed(&snapshot.record) {
                 self.hash = self.hash.wrapping_sub(hash_of(&snapshot.record));
+                // The previous snapshot gets another successor.
                 if let Some(older) = kept.last_mut() {
                     older.charge = Arc::default();
                 }
@@ -99,19 +111,26 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.list = Arc::new(kept);
     }
 
-    /// The newest snapshot of each schedule, except of the schedule that is about to take a newer one.
+    /// The index of the newest snapshot of each schedule. `running` is a schedule that is about to take a newer
+    /// snapshot, and is left out.
     pub fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
-        let scheduled = self.records().filter_map(|record| Some((record.schedule.as_ref()?, record.index)));
-        let newest: BTreeMap<_, _> = scheduled.filter(|(schedule, _)| Some(*schedule) != running).collect();
+        let mut newest = BTreeMap::new();
+        for record in self.records() {
+            if let Some(schedule) = &record.schedule
+                && Some(schedule) != running
+            {
+                newest.insert(schedule, record.index);
+            }
+        }
         newest.into_values().collect()
     }
 
-    /// Remove the scheduled snapshots up to this one, except the spared ones.
+    /// Remove the scheduled snapshots up to the index `through`, except those in `spared`.
     pub fn give_up(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
         self.remove(|record| record.is_expendable(spared) && record.index <= through);
     }
 
-    /// Remove as many of the oldest snapshots of a schedule as its next one needs.
+    /// Remove the oldest snapshots of a schedule, so that its next snapshot does not exceed the number that it keeps.
     pub fn rotate(&mut self, schedule: &Name) {
         let keep = self.schedules.get(schedule).map_or(u32::MAX, |found| found.keep);
         let is_own = |record: &SnapshotRecord| record.schedule.as_ref() == Some(schedule);
@@ -122,12 +141,14 @@ impl<Tree: Clone> Snapshots<Tree> {
         }
     }
 
+    /// Count extents that a copy has shared between files.
     pub fn note_shared(&mut self, extents: usize) {
         if !self.list.is_empty() {
             self.counters.shared_extents = self.counters.shared_extents.saturating_add(extents as u64);
         }
     }
 
+    /// The contribution to the hash of the state.
     pub fn digest(&self) -> impl Serialize {
         (self.hash, self.schedules.digest(), self.counters)
     }

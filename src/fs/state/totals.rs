@@ -63,31 +63,37 @@ impl Totals {
 
     /// Count all entries of a tree.
     pub(crate) fn count(entries: impl Iterator<Item = Counted>) -> Totals {
-        let (mut totals, mut above) = (BTreeMap::<Ino, Total>::new(), BTreeMap::<Ino, Ino>::new());
-        // How many subdirectories of each directory have not been added to it yet.
-        let mut missing = BTreeMap::<Ino, u64>::new();
-        let add = |totals: &mut BTreeMap<Ino, Total>, directory, more| {
-            let total = totals.entry(directory).or_default();
-            *total = total.plus(more);
-        };
+        let mut totals = BTreeMap::<Ino, Total>::new();
+        let mut parents = BTreeMap::<Ino, Ino>::new();
+        // For each directory, how many of its subdirectories have not been added to its total yet.
+        let mut pending = BTreeMap::<Ino, u64>::new();
+
+        // Count each entry in its own directory.
         for entry in entries {
-            add(&mut totals, entry.directory, Total::file(entry.bytes));
+            add_to(&mut totals, entry.directory, Total::file(entry.bytes));
             if entry.is_directory {
-                above.insert(entry.ino, entry.directory);
-                let missing = missing.entry(entry.directory).or_default();
-                *missing = missing.saturating_add(1);
+                parents.insert(entry.ino, entry.directory);
+                let count = pending.entry(entry.directory).or_default();
+                *count = count.saturating_add(1);
             }
         }
-        let mut complete: Vec<Ino> = above.keys().filter(|ino| !missing.contains_key(ino)).copied().collect();
+
+        // From the leaves up, add each directory to its parent once the directory's own total is complete.
+        let mut complete: Vec<Ino> = parents.keys().filter(|ino| !pending.contains_key(ino)).copied().collect();
         while let Some(directory) = complete.pop() {
-            let Some(parent) = above.get(&directory).copied() else { continue };
+            let Some(parent) = parents.get(&directory).copied() else { continue };
             let total = totals.get(&directory).copied().unwrap_or_default();
-            add(&mut totals, parent, total);
-            match missing.get_mut(&parent) {
+            add_to(&mut totals, parent, total);
+            match pending.get_mut(&parent) {
                 Some(count) if *count > 1 => *count = count.saturating_sub(1),
                 _ => complete.push(parent),
             }
         }
         Totals(totals.into_iter().collect())
     }
+}
+
+fn add_to(totals: &mut BTreeMap<Ino, Total>, directory: Ino, more: Total) {
+    let total = totals.entry(directory).or_default();
+    *total = total.plus(more);
 }

@@ -1,11 +1,16 @@
 //! What a command changes, and what an answer depends on.
 //!
-//! Whoever keeps an answer uses this to know which log entries make it outdated: those that touch something on which
-//! the answer depends. A command may touch more than it changes, but never less.
+//! Caches use this to find out which log entries outdate an answer. For example, a mount has cached the lookup of `/a`,
+//! which depends on the name `a` in the root, and on the inode of the file. A `Write` to the file touches that inode,
+//! and an `Unlink` touches that name, so either entry invalidates the answer. A command may touch more than it changes,
+//! but never less.
 //!
-//! An answer about an inode also depends on the inode's names. So a command that knows only a name, such as `Put`,
-//! touches that name, and the number of the inode behind it need not be known. Whatever touches a name also touches its
-//! directory. So for a file with many names, the directories stand for most of them.
+//! Two rules keep the lists short:
+//!
+//! * An answer about an inode also depends on the inode's names. So a command that knows only a name, such as `Put`,
+//!   touches that name, and need not know the number of the inode at the name.
+//! * A command that touches a name also touches its directory. So an answer about a file with many names lists only the
+//!   first names, and the directories of the others.
 
 use super::State;
 use crate::interface::description::Operand;
@@ -25,12 +30,14 @@ pub enum Object {
     Name(Ino, Name),
 }
 
+/// Stands for all snapshots, and for everything in them.
 pub(crate) const SNAPSHOTS: Object = Object::Inode(Ino::SNAPSHOTS);
 
 impl Command {
     /// What this command touches. `None`: it depends on the state to which the command is applied ([`State::touched`]).
     pub fn touched(&self) -> Option<Vec<Object>> {
-        let (description, mut objects) = (self.describe(), Vec::new());
+        let description = self.describe();
+        let mut objects = Vec::new();
         for operand in description.operands {
             match operand {
                 Operand::Inode(ino) | Operand::WithDirectories(ino) | Operand::Tree(ino) | Operand::Released(ino) => {
@@ -40,7 +47,7 @@ impl Command {
                     objects.extend([Object::Inode(parent), Object::Name(parent, name.clone())])
                 }
                 Operand::Granted(ino) if bugs::is_enabled(Bug::GrantWithoutMarker) => objects.push(Object::Inode(ino)),
-                Operand::Granted(ino) => objects.extend([Object::Inode(ino), marker(ino)]),
+                Operand::Granted(ino) => objects.extend([Object::Inode(ino), missing_names(ino)]),
                 Operand::Read(_) | Operand::CheckedName(..) | Operand::Mentioned(_) => {}
             }
         }
@@ -49,8 +56,10 @@ impl Command {
     }
 }
 
-/// Stands for all missing names of a directory. Only grants touch it. Earlier releases take it for an inode.
-fn marker(directory: Ino) -> Object {
+/// The object that stands for all names that a directory does not have. A cached "no such name" depends on this object.
+/// Only grants touch it, because the holder may then create any name without an entry. It is encoded as an inode whose
+/// number has the top bit set, so earlier releases take it for an inode.
+fn missing_names(directory: Ino) -> Object {
     Object::Inode(Ino(directory.0 | 1 << 63))
 }
 
@@ -60,16 +69,16 @@ impl State {
         self.touched_up_to(request, usize::MAX).unwrap_or_default()
     }
 
-    /// The same, with bounded work. `None`: more than `limit` objects.
+    /// As [`State::touched`], with bounded work. `None` if the request touches more than `limit` objects.
     pub fn touched_up_to(&self, request: &Request, limit: usize) -> Option<Vec<Object>> {
         match &request.command {
-            Command::Expire { ino, .. } => at_most(limit, self.around(*ino)),
+            Command::Expire { ino, .. } => at_most(limit, self.touched_by_removal(*ino)),
             Command::ExchangeEntries { directory, inner, .. }
             | Command::Restore(RestoreStep::Exchange { directory, inner, .. }) => {
                 at_most(limit, self.touched_by_exchange(*directory, *inner))
             }
             Command::Restore(RestoreStep::Merge { directory, name, inner, only_adds, .. }) => {
-                let plan = self.plan_merge((*directory, name), *inner, *only_adds);
+                let plan = self.plan_merge(*directory, name, *inner, *only_adds);
                 at_most(limit, plan.iter().flat_map(|plan| plan.touched()))
             }
             Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),
@@ -78,28 +87,30 @@ impl State {
         }
     }
 
+    /// What the end of a session touches: its ephemeral files, and the orphans that it holds.
     fn touched_by_end(&self, session: SessionId) -> impl Iterator<Item = Object> + '_ {
-        let ephemerals = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
-        ephemerals.flat_map(|(_, ino)| self.around(*ino)).chain(self.holds_of(session, Ino(0)).map(Object::Inode))
+        let ephemerals = self.derived.ephemerals_of(session).flat_map(|ino| self.touched_by_removal(ino));
+        let orphans = self.holds_of(session).map(Object::Inode);
+        ephemerals.chain(orphans)
     }
 
-    /// An inode, its names, and their directories.
-    fn around(&self, ino: Ino) -> impl Iterator<Item = Object> + '_ {
+    /// What the removal of all names of an inode touches: the inode, its names, and their directories.
+    fn touched_by_removal(&self, ino: Ino) -> impl Iterator<Item = Object> + '_ {
         let names = self.links_of(ino).flat_map(|(parent, name)| [Object::Inode(parent), Object::Name(parent, name)]);
         [Object::Inode(ino)].into_iter().chain(names)
     }
 
-    /// What an answer of this state depends on. `None`: on the time, on too much, or on an inode that this state does
-    /// not have.
+    /// What an answer of this state depends on. `None` means that the answer must not be cached: it depends on the
+    /// time, on too many objects, or on an inode that this state does not have.
     pub fn dependencies(&self, query: &Query, answer: &Result<Answer, Refusal>) -> Option<Vec<Object>> {
+        let is_about_snapshots =
+            || matches!(query, Query::Snapshots { .. }) || query.inode().and_then(Ino::snapshot).is_some();
         let mut found = Vec::new();
         match (query, answer) {
             (_, Err(Refusal::NoSuchInode)) => return None,
-            _ if matches!(query, Query::Snapshots { .. }) || query.inode().and_then(Ino::snapshot).is_some() => {
-                found.push(SNAPSHOTS)
-            }
+            _ if is_about_snapshots() => found.push(SNAPSHOTS),
             (Query::Lookup { parent, name }, Err(Refusal::NoSuchName)) => {
-                found.extend([Object::Name(*parent, name.clone()), marker(*parent)]);
+                found.extend([Object::Name(*parent, name.clone()), missing_names(*parent)]);
             }
             (Query::Lookup { .. } | Query::Attributes { .. }, Ok(Answer::Attributes(attributes))) => {
                 self.add_inode(attributes.ino, &mut found)?;
@@ -111,7 +122,9 @@ impl State {
             (Query::ReadDirectory { ino, .. }, Ok(Answer::Directory { entries, .. })) => {
                 self.add_inode(*ino, &mut found)?;
                 let inodes: BTreeSet<Ino> = entries.iter().map(|entry| entry.attributes.ino).collect();
-                inodes.into_iter().try_for_each(|ino| self.add_inode(ino, &mut found))?;
+                for listed in inodes {
+                    self.add_inode(listed, &mut found)?;
+                }
             }
             (Query::Xattr { name, .. }, _) if is_volatile(name, answer) => return None,
             (Query::Xattr { ino, .. }, Ok(_) | Err(Refusal::NoSuchXattr))
@@ -128,13 +141,16 @@ impl State {
         Some(found)
     }
 
-    /// `None`: that is too much.
+    /// Add to `found` what an answer about this inode depends on. `None` if there are too many objects.
     fn add_inode(&self, ino: Ino, found: &mut Vec<Object>) -> Option<()> {
         found.push(Object::Inode(ino));
         let mut names = self.links_of(ino);
         found.extend(names.by_ref().take(DEPENDENT_NAMES_MAX).map(|(parent, name)| Object::Name(parent, name)));
-        if let Some((next, _)) = names.next() {
-            found.extend(at_most(DEPENDENT_DIRECTORIES_MAX, self.derived.parents_from(ino, next).map(Object::Inode))?);
+
+        // The remaining names are represented by their directories.
+        if let Some((next_directory, _)) = names.next() {
+            let directories = self.derived.parents_from(ino, next_directory).map(Object::Inode);
+            found.extend(at_most(DEPENDENT_DIRECTORIES_MAX, directories)?);
         }
         (found.len() <= OBJECTS_MAX).then_some(())
     }
@@ -145,7 +161,7 @@ impl State {
     }
 }
 
-/// `None`: there are more than `limit` objects.
+/// Collect the objects. `None` if there are more than `limit`.
 pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -> Option<Vec<Object>> {
     let found = objects.by_ref().take(limit).collect();
     objects.next().is_none().then_some(found)
@@ -154,10 +170,12 @@ pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -
 /// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with
 /// a lock.
 fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
-    match syntax::virtual_name(name).map(Virtual::named) {
-        None | Some(Some(Virtual::Version)) => false,
-        Some(Some(Virtual::Ttl)) => answer.is_ok(),
-        Some(_) => true,
+    let Some(short_name) = syntax::virtual_name(name) else { return false };
+    match Virtual::named(short_name) {
+        Some(Virtual::Version) => false,
+        // A remaining time falls. But an inode without a deadline gets one only from a command.
+        Some(Virtual::Ttl) => answer.is_ok(),
+        _ => true,
     }
 }
 

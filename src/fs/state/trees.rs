@@ -1,4 +1,7 @@
-//! The trees of a state: the live one, and those of its snapshots.
+//! The trees of a state: the live tree, and the tree of each snapshot.
+//!
+//! The tree of a snapshot is itself a [`State`], with only the maps that describe files. So the code that answers a
+//! query about the live tree answers it in a snapshot too.
 
 use super::State;
 use super::derived::Derived;
@@ -16,21 +19,36 @@ impl State {
         self.with_corrections(hash_of(&digests))
     }
 
-    /// The hash of what users can see of a tree. Only a rewrite changes extents without their inode.
+    /// The hash of what users can see of a tree. Extents are left out: a change of the content also changes the inode,
+    /// and only a rewrite, which users cannot see, changes extents alone.
     pub(crate) fn visible_hash(&self) -> u128 {
         hash_of(&[self.inodes.digest(), self.dentries.digest(), self.xattrs.digest(), self.quotas.digest()])
     }
 
-    /// This tree as that of a snapshot.
+    /// A clone of this tree for the snapshot with this record. It has only the maps and indexes that describe files.
     pub(crate) fn frozen(&self, record: &SnapshotRecord) -> State {
         let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, .. } =
             self.clone();
         let Derived { cookies, links, bodies, allocated, .. } = derived;
-        let derived = Derived { cookies, links, bodies, allocated, ..Derived::default() };
-        let SnapshotRecord { index: applied, cluster, clock, .. } = *record;
-        let mut empty = State { is_snapshot: true, applied, cluster, clock, ..State::without_root() };
-        empty.snapshots.counters.shared_extents = record.shared_extents;
-        State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, ..empty }
+
+        let mut tree = State {
+            is_snapshot: true,
+            format,
+            applied: record.index,
+            cluster: record.cluster,
+            clock: record.clock,
+            next_ino,
+            inodes,
+            dentries,
+            extents,
+            xattrs,
+            quotas,
+            corrections,
+            derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
+            ..State::without_root()
+        };
+        tree.snapshots.counters.shared_extents = record.shared_extents;
+        tree
     }
 
     /// The tree that an inode is in: this one, or that of a snapshot.
@@ -47,8 +65,9 @@ impl State {
 
     /// Whether a snapshot has data in the body of this entry.
     pub(crate) fn is_in_snapshot(&self, index: LogIndex) -> bool {
-        let mut later = self.trees().skip(1).take_while(|tree| tree.applied > index);
-        later.any(|tree| tree.derived.bodies.contains_key(&index))
+        let snapshots = self.trees().skip(1);
+        let mut taken_later = snapshots.take_while(|tree| tree.applied > index);
+        taken_later.any(|tree| tree.derived.bodies.contains_key(&index))
     }
 
     /// Each snapshot with the next newer tree, from the newest to the oldest.

@@ -1,3 +1,5 @@
+//! How files and sessions end: expiry, orphans, ephemeral files, and the end of a session.
+
 use super::*;
 use keelfs_base::limits::SESSION_TTL_NS;
 

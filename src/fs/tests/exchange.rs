@@ -117,7 +117,7 @@ fn a_merge_takes_the_documented_number_of_changes_and_refuses_many_more() {
             let name = name(&number.to_string());
             fs.run_unchecked(Command::Make { parent: hidden, name, node: NewNode::Fifo, mode: 0, umask: 0 }).unwrap();
         }
-        fs.state.plan_merge((Ino::ROOT, &name(".new")), hidden, false).map(drop)
+        fs.state.plan_merge(Ino::ROOT, &name(".new"), hidden, false).map(drop)
     };
     assert_eq!(plan_with(0..100_000), Ok(()));
     assert_eq!(plan_with(100_000..120_000), Err(Refusal::TOO_MUCH_WORK));

@@ -20,6 +20,7 @@ mod events;
 mod exactly_once;
 mod exchange;
 mod formats;
+mod fragmentation;
 mod listings;
 mod nodes;
 mod outages;
@@ -33,7 +34,6 @@ mod transactions;
 mod tree;
 mod versions;
 mod virtuals;
-mod fragmentation;
 
 use super::*;
 use ::bytes::Bytes;

@@ -44,8 +44,14 @@ fn a_wiped_directory_and_an_old_copy_are_rejected_and_a_restart_is_admitted() {
     assert_eq!(fs.state.check_start(2, &start(7, 6, 60, 0)), Ok(()), "a restart");
     assert_eq!(fs.state.check_start(2, &start(8, 1, 10, 0)), Err(RejectionReason::Wiped { node: 2 }));
     // A copy made before the known start gets the same incarnation with another run, or a lower one.
-    assert_eq!(fs.state.check_start(2, &start(7, 5, 51, 9)), Err(RejectionReason::OldStart { node: 2, found: 5, known: 5 }));
-    assert_eq!(fs.state.check_start(2, &start(7, 4, 40, 9)), Err(RejectionReason::OldStart { node: 2, found: 4, known: 5 }));
+    assert_eq!(
+        fs.state.check_start(2, &start(7, 5, 51, 9)),
+        Err(RejectionReason::OldStart { node: 2, found: 5, known: 5 })
+    );
+    assert_eq!(
+        fs.state.check_start(2, &start(7, 4, 40, 9)),
+        Err(RejectionReason::OldStart { node: 2, found: 4, known: 5 })
+    );
     // Such a start cannot be recorded either.
     for rejected in [start(8, 9, 90, 9), start(7, 5, 51, 9), start(7, 4, 40, 9)] {
         assert_eq!(fs.start_node(2, rejected), Err(Refusal::NotPermitted));
@@ -59,9 +65,16 @@ fn a_copy_made_during_the_last_run_is_recognized_by_the_end_of_its_log() {
     fs.start_node(2, start(7, 1, 10, 0)).unwrap();
     (0..20).for_each(|_| drop(fs.propose(Command::Tick)));
     fs.report_durable(2, 10, 15);
-    assert_eq!(fs.state.check_start(2, &start(7, 2, 20, 14)), Err(RejectionReason::OldLog { node: 2, found: 14, known: 15 }));
+    assert_eq!(
+        fs.state.check_start(2, &start(7, 2, 20, 14)),
+        Err(RejectionReason::OldLog { node: 2, found: 14, known: 15 })
+    );
     assert_eq!(fs.state.check_start(2, &start(7, 2, 20, 15)), Ok(()));
-    assert_eq!(fs.state.check_start(2, &start(7, 1, 10, 0)), Ok(()), "the log of the known run has grown since its start");
+    assert_eq!(
+        fs.state.check_start(2, &start(7, 1, 10, 0)),
+        Ok(()),
+        "the log of the known run has grown since its start"
+    );
     // Ignored: lower indexes, other runs, and entries that are not committed.
     fs.report_durable(2, 10, 12);
     fs.report_durable(2, 11, 20);

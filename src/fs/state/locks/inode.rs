@@ -1,4 +1,7 @@
 //! The locks of one inode: held ranges, and the queue of waiting requests.
+//!
+//! For example, owner A holds bytes 0 to 99 exclusively, and B waits for bytes 40 to 49. When A unlocks bytes 30 to 59,
+//! its lock is split into two ranges, and [`InodeLocks::grant_waiters`] gives B its lock.
 
 use crate::{Broken, LockHolder, LockMode, LockOwner, LockRange, SessionId, ensure};
 use keelfs_base::limits::LOCKS_PER_INODE_MAX;
@@ -71,11 +74,11 @@ impl InodeLocks {
 
     /// Whether an unlock of this range would split a held range and exceed the limit.
     pub fn cannot_split(&self, request: &LockHolder) -> bool {
-        let inside = |held: &&HeldLock| {
+        let would_split = |held: &HeldLock| {
             let LockRange { start, end } = held.lock.range;
             same_owner(&held.lock, request) && start < request.range.start && request.range.end < end
         };
-        self.weight() >= LOCKS_PER_INODE_MAX && self.held.iter().any(|held| inside(&held))
+        self.weight() >= LOCKS_PER_INODE_MAX && self.held.iter().any(would_split)
     }
 
     /// Append a request to the queue. The owner of a flock loses it while it waits for another mode.
@@ -95,7 +98,7 @@ impl InodeLocks {
 
     /// Cancel all requests of this owner for exactly this range.
     pub fn cancel(&mut self, claimant: Claimant, range: LockRange) {
-        self.waiting.retain(|w| Claimant::of(w) != claimant || w.range != range);
+        self.waiting.retain(|waiter| Claimant::of(waiter) != claimant || waiter.range != range);
     }
 
     /// Release all locks of an owner. This also cancels the requests of a flock owner, because its last descriptor was
@@ -104,32 +107,33 @@ impl InodeLocks {
     pub fn release(&mut self, claimant: Claimant) {
         self.held.retain(|held| Claimant::of(&held.lock) != claimant);
         if matches!(claimant.owner, LockOwner::Flock(_)) {
-            self.waiting.retain(|w| Claimant::of(w) != claimant);
+            self.waiting.retain(|waiter| Claimant::of(waiter) != claimant);
         }
     }
 
     /// Remove all locks and requests of a session.
     pub fn end_session(&mut self, session: SessionId) {
         self.held.retain(|held| held.lock.session != session);
-        self.waiting.retain(|w| w.session != session);
+        self.waiting.retain(|waiter| waiter.session != session);
     }
 
     /// Whether this owner waits for exactly this range.
     pub fn waits(&self, claimant: Claimant, range: LockRange) -> bool {
-        self.waiting.iter().any(|w| Claimant::of(w) == claimant && w.range == range)
+        self.waiting.iter().any(|waiter| Claimant::of(waiter) == claimant && waiter.range == range)
     }
 
-    /// If the owner's locks cover the whole range: the highest of their generations.
+    /// The highest generation of the owner's locks in a range. `None` unless these locks cover the whole range.
     pub fn covered(&self, claimant: Claimant, range: LockRange) -> Option<u64> {
-        let mut next = range.start;
+        let own = self.held.iter().filter(|held| Claimant::of(&held.lock) == claimant);
+        let mut first_uncovered = range.start;
         let mut newest = 0;
-        for held in self.held.iter().filter(|h| Claimant::of(&h.lock) == claimant && h.lock.range.end >= range.start) {
-            if held.lock.range.start > next {
+        for held in own.filter(|held| held.lock.range.end >= range.start) {
+            if held.lock.range.start > first_uncovered {
                 return None;
             }
             newest = newest.max(held.generation);
             match held.lock.range.end.checked_add(1) {
-                Some(after) if after <= range.end => next = after,
+                Some(after) if after <= range.end => first_uncovered = after,
                 _ => return Some(newest),
             }
         }
@@ -143,44 +147,51 @@ impl InodeLocks {
 
     /// The owners that block any request of this owner.
     pub fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
-        let own = self.waiting.iter().enumerate().filter(move |(_, w)| Claimant::of(w) == claimant);
-        own.flat_map(|(location, w)| self.blockers_at(location, w))
+        let own = self.waiting.iter().enumerate().filter(move |(_, waiter)| Claimant::of(waiter) == claimant);
+        own.flat_map(|(position, waiter)| self.blockers_at(position, waiter))
     }
 
-    /// Owners of conflicting locks and of conflicting earlier waiters, for a request at this place of the queue. The
-    /// search stops at an exclusive waiter whose range contains that of the request: all other blockers also block that
-    /// waiter, or own it.
-    fn blockers_at(&self, location: usize, request: &LockHolder) -> Vec<Claimant> {
+    /// The owners of conflicting locks and of conflicting earlier waiters, for a request at this position of the queue.
+    ///
+    /// The search goes backwards through the queue, and stops at an exclusive waiter whose range contains that of the
+    /// request. Every remaining blocker also blocks that waiter, or is its owner, so a search for deadlocks still finds
+    /// it.
+    fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
-        for earlier in self.waiting.iter().take(location).rev().filter(|w| conflicts(w, request)) {
+        let earlier_waiters = self.waiting.iter().take(position).rev();
+        for earlier in earlier_waiters.filter(|waiter| conflicts(waiter, request)) {
             found.push(Claimant::of(earlier));
             if earlier.mode == LockMode::Exclusive && contains(earlier.range, request.range) {
                 return found;
             }
         }
-        found.extend(self.held.iter().filter(|h| conflicts(&h.lock, request)).map(|h| Claimant::of(&h.lock)));
+        let conflicting = self.held.iter().filter(|held| conflicts(&held.lock, request));
+        found.extend(conflicting.map(|held| Claimant::of(&held.lock)));
         found
     }
 
+    /// How much the locks and the waiters count towards [`LOCKS_PER_INODE_MAX`].
     fn weight(&self) -> usize {
         self.held.len().saturating_add(self.waiting.len().saturating_mul(WAITER_WEIGHT))
     }
 
-    /// Grant all requests that are not blocked, in order. A grant that turns an exclusive range of its owner into a
-    /// shared one may unblock earlier waiters, so the search restarts at the first of them. All other effects of a
-    /// grant can only block more. Every change must end with this, to restore L4.
+    /// Grant all requests that are not blocked, in order. Every change must end with this call, which restores L4.
     pub fn grant_waiters(&mut self, next_token: u64) {
-        let mut location = 0;
-        while let Some(waiter) = self.waiting.get(location).copied() {
-            if self.is_blocked(location, &waiter) {
-                location = location.saturating_add(1);
+        let mut position = 0;
+        while let Some(waiter) = self.waiting.get(position).copied() {
+            if self.is_blocked(position, &waiter) {
+                position = position.saturating_add(1);
                 continue;
             }
-            self.waiting.remove(location);
+            self.waiting.remove(position);
+
+            // A grant that turns an exclusive range of its owner into a shared one may unblock earlier shared waiters,
+            // so the search restarts at the first of them. All other effects of a grant can only block more.
             if self.would_downgrade(&waiter) {
-                let was = LockHolder { mode: LockMode::Exclusive, ..waiter };
-                let freed = |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &was);
-                location = self.waiting.iter().take(location).position(freed).unwrap_or(location);
+                let exclusive = LockHolder { mode: LockMode::Exclusive, ..waiter };
+                let may_be_freed =
+                    |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &exclusive);
+                position = self.waiting.iter().take(position).position(may_be_freed).unwrap_or(position);
             }
             self.grant(&waiter, next_token);
         }
@@ -188,12 +199,13 @@ impl InodeLocks {
 
     /// Whether the grant would turn an exclusive range of the owner into a shared one.
     fn would_downgrade(&self, request: &LockHolder) -> bool {
-        let older = |h: &&HeldLock| same_owner(&h.lock, request) && overlap(h.lock.range, request.range);
-        request.mode == LockMode::Shared && self.held.iter().filter(older).any(|h| h.lock.mode == LockMode::Exclusive)
+        let mut replaced = self.held.iter().filter(|held| is_replaced_by(held, request));
+        request.mode == LockMode::Shared && replaced.any(|held| held.lock.mode == LockMode::Exclusive)
     }
 
-    fn is_blocked(&self, location: usize, waiter: &LockHolder) -> bool {
-        self.conflict(waiter).is_some() || self.waiting.iter().take(location).any(|earlier| conflicts(earlier, waiter))
+    /// Whether a held lock or an earlier waiter conflicts with the waiter at this position of the queue.
+    fn is_blocked(&self, position: usize, waiter: &LockHolder) -> bool {
+        self.conflict(waiter).is_some() || self.waiting.iter().take(position).any(|earlier| conflicts(earlier, waiter))
     }
 
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same
@@ -203,24 +215,24 @@ impl InodeLocks {
             self.generation = self.generation.saturating_add(1).max(next_token);
         }
         self.clear(request);
-        let mut merged = *request;
-        self.held.retain(|held| {
-            let joins = same_owner(&held.lock, request)
+
+        let adjoins = |held: &mut HeldLock| {
+            same_owner(&held.lock, request)
                 && held.lock.mode == request.mode
-                && overlap_or_adjacent(held.lock.range, request.range);
-            if joins {
-                merged.range = hull(merged.range, held.lock.range);
-            }
-            !joins
-        });
+                && overlap_or_adjacent(held.lock.range, request.range)
+        };
+        let mut merged = *request;
+        for neighbour in self.held.extract_if(.., adjoins) {
+            merged.range = hull(merged.range, neighbour.lock.range);
+        }
         self.insert(HeldLock { lock: merged, generation: self.generation });
         self.generation
     }
 
-    /// Remove the range from the held locks of its owner.
+    /// Remove the range of the request from the held locks of its owner.
     fn clear(&mut self, request: &LockHolder) {
         let (own, others): (Vec<HeldLock>, Vec<HeldLock>) =
-            self.held.iter().partition(|h| same_owner(&h.lock, request) && overlap(h.lock.range, request.range));
+            self.held.iter().partition(|held| is_replaced_by(held, request));
         if own.is_empty() {
             return;
         }
@@ -233,29 +245,42 @@ impl InodeLocks {
     }
 
     fn insert(&mut self, held: HeldLock) {
-        let location = self.held.partition_point(|other| order(&other.lock) < order(&held.lock));
-        self.held.insert(location, held);
+        let position = self.held.partition_point(|other| order(&other.lock) < order(&held.lock));
+        self.held.insert(position, held);
     }
 
     /// Check L1 to L6.
     pub fn check(&self) -> Result<(), Broken> {
-        let locks = || self.held.iter().map(|h| &h.lock).chain(&self.waiting);
-        let pairs = |test: fn(&LockHolder, &LockHolder) -> bool| {
-            let after = |i: usize| self.held.iter().skip(i.saturating_add(1));
-            self.held.iter().enumerate().any(|(i, a)| after(i).any(|b| test(&a.lock, &b.lock)))
-        };
-        let in_order = self.held.windows(2).all(|w| matches!(w, [a, b] if order(&a.lock) < order(&b.lock)));
-        ensure("L1", locks().all(is_valid), || "a lock has an invalid range or mode".into())?;
+        let mut all = self.held.iter().map(|held| &held.lock).chain(&self.waiting);
+        ensure("L1", all.all(is_valid), || "a lock has an invalid range or mode".into())?;
+
+        let in_order = self.held.is_sorted_by(|a, b| order(&a.lock) < order(&b.lock));
         ensure("L2", in_order, || "held locks are out of order".into())?;
-        ensure("L2", !pairs(should_be_merged), || "ranges of one owner overlap or should be merged".into())?;
-        ensure("L3", !pairs(conflicts), || "two held locks conflict".into())?;
-        let blocked = self.waiting.iter().enumerate().all(|(location, w)| self.is_blocked(location, w));
-        ensure("L4", blocked, || "a waiter is not blocked".into())?;
-        ensure("L5", self.held.iter().all(|h| h.generation <= self.generation), || {
-            "a lock has a higher generation than the inode".into()
+        ensure("L2", !self.has_held_pair(should_be_merged), || {
+            "ranges of one owner overlap or should be merged".into()
         })?;
+        ensure("L3", !self.has_held_pair(conflicts), || "two held locks conflict".into())?;
+
+        let all_blocked = self.waiting.iter().enumerate().all(|(position, waiter)| self.is_blocked(position, waiter));
+        ensure("L4", all_blocked, || "a waiter is not blocked".into())?;
+
+        let generations_fit = self.held.iter().all(|held| held.generation <= self.generation);
+        ensure("L5", generations_fit, || "a lock has a higher generation than the inode".into())?;
         ensure("L6", self.weight() <= LOCKS_PER_INODE_MAX, || "too many locks".into())
     }
+
+    /// Whether `test` is true for any two held locks.
+    fn has_held_pair(&self, test: fn(&LockHolder, &LockHolder) -> bool) -> bool {
+        self.held.iter().enumerate().any(|(position, first)| {
+            let mut later = self.held.iter().skip(position.saturating_add(1));
+            later.any(|second| test(&first.lock, &second.lock))
+        })
+    }
+}
+
+/// Whether a request replaces a part of this lock: the owner is the same, and the ranges overlap.
+fn is_replaced_by(held: &HeldLock, request: &LockHolder) -> bool {
+    same_owner(&held.lock, request) && overlap(held.lock.range, request.range)
 }
 
 /// Whether two locks cannot be held together: different owners of one family, overlapping ranges, at least one
@@ -273,7 +298,8 @@ pub fn is_valid(lock: &LockHolder) -> bool {
 }
 
 fn should_be_merged(a: &LockHolder, b: &LockHolder) -> bool {
-    same_owner(a, b) && (overlap(a.range, b.range) || a.mode == b.mode && overlap_or_adjacent(a.range, b.range))
+    let adjoin_in_one_mode = a.mode == b.mode && overlap_or_adjacent(a.range, b.range);
+    same_owner(a, b) && (overlap(a.range, b.range) || adjoin_in_one_mode)
 }
 
 fn same_owner(a: &LockHolder, b: &LockHolder) -> bool {
@@ -297,6 +323,7 @@ fn contains(outer: LockRange, inner: LockRange) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
 }
 
+/// The smallest range that contains both ranges.
 fn hull(a: LockRange, b: LockRange) -> LockRange {
     LockRange { start: a.start.min(b.start), end: a.end.max(b.end) }
 }
@@ -308,6 +335,7 @@ fn remainder(range: LockRange, removed: LockRange) -> [Option<LockRange>; 2] {
     [before.map(|end| LockRange { start: range.start, end }), after.map(|start| LockRange { start, end: range.end })]
 }
 
+/// The key by which held locks are sorted (L2).
 fn order(lock: &LockHolder) -> (u64, Claimant) {
     (lock.range.start, Claimant::of(lock))
 }

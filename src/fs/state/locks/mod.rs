@@ -47,6 +47,8 @@ pub const TOKENS_FORMAT: u32 = 6;
 
 /// All locks of the file system. Cloning copies a few references.
 ///
+/// The invariants L1 to L6 are those of `InodeLocks`. In addition:
+///
 /// L7  `sessions` contains exactly the sessions with a lock or request on an inode, `waits` exactly the owners with a
 ///     request on an inode.
 /// L8  `hash` is the sum of the hashes of all inodes' locks.
@@ -54,7 +56,9 @@ pub const TOKENS_FORMAT: u32 = 6;
 pub struct Locks {
     /// Every inode that has a lock or once had an exclusive one.
     inodes: OrdMap<Ino, Arc<InodeLocks>>,
+    /// An index of the inodes on which each session holds a lock or waits for one.
     sessions: OrdSet<(SessionId, Ino)>,
+    /// An index of the inodes on which each owner waits, for the detection of deadlocks.
     waits: OrdSet<(Claimant, Ino)>,
     hash: u128,
     /// The fencing token of the next exclusive grant. 0 before [`TOKENS_FORMAT`].
@@ -88,6 +92,7 @@ impl Locks {
         if self.get(ino).is_some_and(|locks| !locks.has_space()) {
             return Err(Refusal::TooManyLocks);
         }
+
         let next_token = self.next_token;
         Ok(self.change(ino, |locks| {
             if blocked {
@@ -136,10 +141,12 @@ impl Locks {
         }
     }
 
+    /// The number of files with locks or waiting requests. A file counts once for each session that has some.
     pub fn locked_files(&self) -> usize {
         self.sessions.len()
     }
 
+    /// The number of owners that wait for a lock. An owner counts once for each file.
     pub fn waiters(&self) -> usize {
         self.waits.len()
     }
@@ -184,7 +191,7 @@ impl Locks {
 
     /// Held locks on the inode, by start.
     pub fn held(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
-        self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|h| h.lock))
+        self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|held| held.lock))
     }
 
     /// Waiting requests on the inode, in order.
@@ -192,12 +199,14 @@ impl Locks {
         self.get(ino).into_iter().flat_map(|locks| locks.waiting().iter().copied())
     }
 
+    /// The waiting requests of a session, by inode.
     pub fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
-        let first = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
-        let waits = self.waits.range(first..).take_while(|(claimant, _)| claimant.session == session);
+        let lowest_key = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
+        let waits = self.waits.range(lowest_key..).take_while(|(claimant, _)| claimant.session == session);
         let inodes: BTreeSet<Ino> = waits.map(|(_, ino)| *ino).collect();
         inodes.into_iter().flat_map(move |ino| {
-            self.waiting(ino).filter(move |lock| lock.session == session).map(move |lock| (ino, lock.owner, lock.range))
+            let own = self.waiting(ino).filter(move |request| request.session == session);
+            own.map(move |request| (ino, request.owner, request.range))
         })
     }
 
@@ -248,44 +257,50 @@ impl Locks {
         self.inodes.get(&ino).map(|locks| &**locks)
     }
 
-    /// All changes of an inode's locks go through here, which grants unblocked requests, and updates the indexes and
-    /// the hash.
+    /// Edit the locks of an inode. Then grant the requests that are no longer blocked, and update the indexes and the
+    /// hash. Every change of locks uses this function.
     fn change<R>(&mut self, ino: Ino, edit: impl FnOnce(&mut InodeLocks) -> R) -> R {
         let before = self.inodes.get(&ino).cloned().unwrap_or_default();
         let mut after = InodeLocks::clone(&before);
         let result = edit(&mut after);
+
         after.grant_waiters(self.next_token);
         if self.next_token > 0 {
             self.next_token = self.next_token.max(after.generation().saturating_add(1));
         }
+
         self.reindex(ino, &before, &after);
         self.hash = self.hash.wrapping_sub(hash_of_inode(ino, &before)).wrapping_add(hash_of_inode(ino, &after));
         if after == InodeLocks::default() {
-            self.inodes.remove(&ino)
+            self.inodes.remove(&ino);
         } else {
-            self.inodes.insert(ino, Arc::new(after))
-        };
+            self.inodes.insert(ino, Arc::new(after));
+        }
         result
     }
 
     fn reindex(&mut self, ino: Ino, before: &InodeLocks, after: &InodeLocks) {
-        let (old, new) = (sessions_of(before), sessions_of(after));
-        for session in old.difference(&new) {
+        let old_sessions = sessions_of(before);
+        let new_sessions = sessions_of(after);
+        for session in old_sessions.difference(&new_sessions) {
             self.sessions.remove(&(*session, ino));
         }
-        for session in new.difference(&old) {
+        for session in new_sessions.difference(&old_sessions) {
             self.sessions.insert((*session, ino));
         }
-        let (old, new) = (waiters_of(before), waiters_of(after));
-        for claimant in old.difference(&new) {
+
+        let old_waiters = waiters_of(before);
+        let new_waiters = waiters_of(after);
+        for claimant in old_waiters.difference(&new_waiters) {
             self.waits.remove(&(*claimant, ino));
         }
-        for claimant in new.difference(&old) {
+        for claimant in new_waiters.difference(&old_waiters) {
             self.waits.insert((*claimant, ino));
         }
     }
 
-    /// Whether this request, if queued, would wait for its own owner. Only POSIX owners are checked.
+    /// Whether this request, if queued, would wait for its own owner through a chain of other owners. The search
+    /// follows only POSIX owners.
     fn would_deadlock(&self, ino: Ino, request: &LockHolder) -> bool {
         let requester = Claimant::of(request);
         let mut pending = self.get(ino).map(|locks| locks.blockers(request)).unwrap_or_default();
@@ -295,7 +310,12 @@ impl Locks {
                 return true;
             }
             if matches!(claimant.owner, LockOwner::Posix(_)) {
-                pending.extend(self.blockers_of(claimant).filter(|blocker| seen.insert(*blocker)));
+                for blocker in self.blockers_of(claimant) {
+                    let is_new = seen.insert(blocker);
+                    if is_new {
+                        pending.push(blocker);
+                    }
+                }
             }
         }
         false
@@ -303,7 +323,7 @@ impl Locks {
 
     /// The owners that block any request of this owner, over all inodes: the edges of the wait-for graph.
     fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
-        let inodes = self.waits.range((claimant, Ino(0))..).take_while(move |(h, _)| *h == claimant);
+        let inodes = self.waits.range((claimant, Ino(0))..).take_while(move |(waiter, _)| *waiter == claimant);
         inodes.filter_map(|(_, ino)| self.get(*ino)).flat_map(move |locks| locks.blockers_of(claimant))
     }
 }
@@ -318,14 +338,17 @@ fn normalized_range(owner: LockOwner, range: LockRange) -> Result<LockRange, Ref
 }
 
 fn sessions_of(locks: &InodeLocks) -> BTreeSet<SessionId> {
-    locks.held().iter().map(|h| h.lock.session).chain(locks.waiting().iter().map(|w| w.session)).collect()
+    let holding = locks.held().iter().map(|held| held.lock.session);
+    let waiting = locks.waiting().iter().map(|waiter| waiter.session);
+    holding.chain(waiting).collect()
 }
 
 fn waiters_of(locks: &InodeLocks) -> BTreeSet<Claimant> {
     locks.waiting().iter().map(Claimant::of).collect()
 }
 
-/// 0 for an inode without locks, so that the sum does not depend on which inodes had locks before.
+/// The hash of an inode's locks. It is 0 for the default value, which is not stored, so that the sum depends only on
+/// the stored inodes.
 fn hash_of_inode(ino: Ino, locks: &InodeLocks) -> u128 {
     if *locks == InodeLocks::default() {
         return 0;
