@@ -2,11 +2,11 @@
 
 use crate::fs::SessionEntry;
 use crate::limits::SESSION_TTL_NS;
-use crate::timing::REST_TIME_MAX;
+use crate::timing::IDLE_SILENCE_MAX;
 use std::time::Duration;
 
 /// Whether a live client would have renewed this session by now. A mount that holds nothing renews seldom.
 pub(super) fn is_silent(session: &SessionEntry) -> bool {
-    let limit = if session.locked > 0 { Duration::from_nanos(SESSION_TTL_NS) } else { REST_TIME_MAX };
+    let limit = if session.locked > 0 { Duration::from_nanos(SESSION_TTL_NS) } else { IDLE_SILENCE_MAX };
     Duration::from_nanos(session.idle_ns) >= limit
 }

@@ -210,7 +210,7 @@ requests! {
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
     /// From a mount: its open files, for a running `ListOpenFiles`.
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
-    /// From an idle mount: ask whether its session [holds nothing](fs::State::may_rest), and so may be renewed seldom.
+    /// From an idle mount: ask whether its session [holds nothing](fs::State::may_idle), and so may be renewed seldom.
     /// A node whose state is older than `heard` says no.
     MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
     /// Get the [waiting lock requests](fs::State::lock_waits) of a session and their hash, as soon as the hash differs

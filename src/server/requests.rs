@@ -341,7 +341,7 @@ impl Server {
         // A node that is cut off would not learn that the session has come to hold a deleted file.
         let is_connected = self.inner.replica.hears_leader(LEADERLESS_TIME);
         let is_up_to_date = is_connected && state.cluster_time() >= heard;
-        respond::<MayRest>(Ok(is_up_to_date && state.may_rest(session)))
+        respond::<MayRest>(Ok(is_up_to_date && state.may_idle(session)))
     }
 
     async fn open_files(&self) -> Response {

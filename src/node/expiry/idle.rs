@@ -1,7 +1,7 @@
 //! How often the leader proposes a tick. Each tick is a synced write on every node, so an idle cluster makes few.
 //!
 //! A mount is *idle* while its session holds nothing. A cluster is idle while all its sessions belong to live, idle
-//! mounts, and no file expires soon. Up to [`REST_TIME_MAX`] may then pass between two ticks, instead of a second.
+//! mounts, and no file expires soon. Up to [`IDLE_SILENCE_MAX`] may then pass between two ticks, instead of a second.
 //!
 //! A new leader of an idle cluster learns from the other nodes how much time has passed since the last entry
 //! (`raft::members::downtime`). Only a node that has got that entry without delay knows this. So a tick follows whenever
@@ -9,7 +9,7 @@
 
 use crate::fs::{ClusterTime, SessionId, State};
 use crate::net::NodeId;
-use crate::timing::{REST_TIME_MAX, TICK_INTERVAL};
+use crate::timing::{IDLE_SILENCE_MAX, TICK_INTERVAL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ struct LastIdle {
 impl IdleSessions {
     /// `up_to_date` is empty unless this node leads. So a new leader ticks too, which starts its clock.
     pub fn observe(&mut self, state: &State, up_to_date: BTreeSet<NodeId>, now: Instant) {
-        for (session, renewed) in state.resting_sessions() {
+        for (session, renewed) in state.sessions_that_may_idle() {
             self.sessions.insert(session, LastIdle { at: now, renewed });
         }
         self.sessions.retain(|session, _| state.session_exists(*session));
@@ -60,13 +60,14 @@ impl IdleSessions {
     /// How long the log may stay without an entry.
     pub fn tick_interval(&self, state: &State, time: ClusterTime) -> Duration {
         let between = |from: ClusterTime, to: ClusterTime| Duration::from_nanos(to.0.saturating_sub(from.0));
-        let live_and_idle = state.resting_sessions().filter(|(_, renewed)| between(*renewed, time) < REST_TIME_MAX);
-        let is_cluster_idle = state.allows_rest() && live_and_idle.count() == state.session_count();
+        let live_and_idle =
+            state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
+        let is_cluster_idle = state.allows_idling() && live_and_idle.count() == state.session_count();
         let has_member_caught_up = self.caught_up_at == Some(state.cluster_time());
         if !is_cluster_idle || has_member_caught_up {
             return TICK_INTERVAL;
         }
         let for_expiry = state.next_expiry().map(|deadline| between(time, deadline) / TICKS_PER_REMAINING_TIME);
-        for_expiry.unwrap_or(REST_TIME_MAX).clamp(TICK_INTERVAL, REST_TIME_MAX)
+        for_expiry.unwrap_or(IDLE_SILENCE_MAX).clamp(TICK_INTERVAL, IDLE_SILENCE_MAX)
     }
 }

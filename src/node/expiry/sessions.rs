@@ -20,7 +20,7 @@ use super::commits::Commits;
 use super::idle::IdleSessions;
 use crate::fs::{COURTESY_NS, ClusterTime, SessionId, State};
 use crate::limits::SESSION_TTL_NS;
-use crate::timing::{ALL_RENEWED_TIME, REST_RENEWAL_INTERVAL, REST_TIME_MAX};
+use crate::timing::{ALL_RENEWED_TIME, IDLE_RENEWAL_INTERVAL, IDLE_SILENCE_MAX};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -63,6 +63,7 @@ impl SessionCheck<'_> {
         }
         // An idle mount may have been cut off just before its next renewal, so its courtesy begins only then. And an idle
         // cluster commits so seldom that this looks like a break, so the commits need not have been steady from the start.
-        silence >= courtesy + REST_RENEWAL_INTERVAL && self.commits.are_steady_for(courtesy - REST_TIME_MAX, self.now)
+        silence >= courtesy + IDLE_RENEWAL_INTERVAL
+            && self.commits.are_steady_for(courtesy - IDLE_SILENCE_MAX, self.now)
     }
 }

@@ -8,7 +8,7 @@
 use super::current::SessionState;
 use super::shared::ProxyParts;
 use bytes::Bytes;
-use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME, REST_RENEWAL_INTERVAL};
+use keelfs_base::timing::{IDLE_RENEWAL_INTERVAL, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
 use keelfs_protocol::{GetOrphans, OPEN_FILES_MAX, ReportOpenFiles};
 use std::sync::Weak;
@@ -81,7 +81,7 @@ impl ProxyParts {
             return false;
         }
         let is_idle_mount = self.current.mount.get().is_some() && !self.is_active.load(Relaxed);
-        if !is_idle_mount || since_last >= REST_RENEWAL_INTERVAL {
+        if !is_idle_mount || since_last >= IDLE_RENEWAL_INTERVAL {
             return true;
         }
         !self.client.may_idle(session).await
