@@ -7,7 +7,7 @@
 use super::exit::ExitError;
 use super::identity::DataDirectory;
 use crate::net::gossip::{self, GossipError};
-use crate::net::keys::{Entry, Scope};
+use crate::net::keys::{Entry, LedgerPart};
 use crate::net::{Identity, Keys, Link, NodeAddress, NodeId, Purpose, Resolver, Start};
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
@@ -108,7 +108,7 @@ impl LedgerSync {
             Some(link) if link.address() == address => link,
             _ => Link::new(self.identity.clone(), address, Some(node), Purpose::Client),
         };
-        let learned = gossip::learn(&link, &self.keys, Scope::All, deadline).await;
+        let learned = gossip::learn(&link, &self.keys, LedgerPart::All, deadline).await;
         // A silent link is dropped. After a cut, a new connection works at once, while the old connection would wait for
         // its next retransmission.
         if let Err(GossipError::NoResponse(_)) = learned {

@@ -119,7 +119,7 @@ impl Plan {
         is_backup: bool,
     ) -> Result<Plan, Failure> {
         // A client with a scoped certificate leaves the quota of its own root alone.
-        let keeps_quota = !is_backup || (client.proxy.nodes().is_limited() && target.ino == Ino::ROOT);
+        let keeps_quota = !is_backup || (client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT);
         let old = metadata(client, &target).await?;
         let entries = client.entries(target.ino, usize::MAX).await?;
         Ok(Plan {

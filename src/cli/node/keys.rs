@@ -7,7 +7,7 @@ use crate::cli::args::{IssueArgs, KeysCommand, key_name};
 use crate::cli::find;
 use crate::cli::output::Output;
 use crate::client::TreePath;
-use crate::limits::KEY_PATH_BYTES_MAX;
+use crate::limits::SCOPE_PATH_BYTES_MAX;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::keys::authority::record;
@@ -17,7 +17,7 @@ use crate::machine::mounted_path::MountedPath;
 use crate::machine::process::runtime::block_on;
 use crate::machine::settings::AUTHORITY;
 use crate::machine::settings::local::is_same;
-use crate::net::keys::{CERTIFICATE_TIME, create_authority, issue, issue_limited, revoke};
+use crate::net::keys::{CERTIFICATE_TIME, create_authority, issue, issue_scoped, revoke};
 use crate::net::{Limit, Role};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ fn create(dir: &Path, output: Output) -> ExitResult {
 fn issue_certificate(args: &IssueArgs, role: Role, scope: Option<Limit>, output: Output) -> ExitResult {
     let IssueArgs { authority, dir, name } = args;
     match &scope {
-        Some(scope) => issue_limited(authority, dir, scope)?,
+        Some(scope) => issue_scoped(authority, dir, scope)?,
         None => issue(authority, dir, role)?,
     }
     let name = name.clone().unwrap_or_else(|| name_of(dir));
@@ -105,9 +105,9 @@ pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limi
         warn(&format!("--path begins at the root of the tree, not of this machine; did you mean {meant}?"));
     }
     let path = path.map_or(&b"/"[..], TreePath::as_bytes).to_vec();
-    if path.len() > KEY_PATH_BYTES_MAX {
+    if path.len() > SCOPE_PATH_BYTES_MAX {
         return Err(ExitError::usage(format!(
-            "--path is longer than {KEY_PATH_BYTES_MAX} bytes: use a directory nearer to /"
+            "--path is longer than {SCOPE_PATH_BYTES_MAX} bytes: use a directory nearer to /"
         )));
     }
     Ok((read_only || path != b"/").then_some(Limit { path, read_only }))

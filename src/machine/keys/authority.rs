@@ -46,7 +46,7 @@ impl Authority<'_> {
     /// Returns the path of the recorded copy.
     pub fn issue(&self, name: &str, role: Role, limit: Option<&Limit>, to: &Path) -> ExitResult<PathBuf> {
         match limit {
-            Some(limit) => keys::issue_limited(self.directory(), to, limit)?,
+            Some(limit) => keys::issue_scoped(self.directory(), to, limit)?,
             None => keys::issue(self.directory(), to, role)?,
         }
         let certificate = record(self.directory(), name, to)?;

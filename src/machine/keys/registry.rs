@@ -11,7 +11,7 @@ use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::gossip::{self, GossipError};
-use crate::net::keys::{Entry, Ledger, Scope, Serial, invitation_entry, ledger_of};
+use crate::net::keys::{Entry, Ledger, LedgerPart, Serial, invitation_entry, ledger_of};
 use crate::net::{Keys, Link, NodeAddress, NodeId};
 use crate::raft::RosterEntry;
 use futures_util::future::join_all;
@@ -84,7 +84,7 @@ impl Registry {
             )));
         }
 
-        for list in own.entries(Scope::Revocations) {
+        for list in own.entries(LedgerPart::Revocations) {
             // Send the list even if the ledger has it already: the ledger may have it only from this machine's files.
             self.tell(&list).await;
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
@@ -132,7 +132,7 @@ impl AskedNode {
             let resolved = address.map_err(GossipError::NoResponse)?.looked_up().await;
             let resolved = resolved.map_err(|why| GossipError::NoResponse(why.to_string()))?;
             let link = remote.client().link_to(resolved);
-            let serial = gossip::learn(&link, keys, Scope::All, Instant::now() + ANSWER_TIME).await?;
+            let serial = gossip::learn(&link, keys, LedgerPart::All, Instant::now() + ANSWER_TIME).await?;
             Ok(Contact { link, serial })
         };
         AskedNode { id, name, address: entry.member.address.clone(), is_voter: entry.voter, contact: contact.await }

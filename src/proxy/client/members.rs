@@ -6,7 +6,7 @@
 use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use keelfs_net::keys::Scope;
+use keelfs_net::keys::LedgerPart;
 use keelfs_net::{Link, NodeId, gossip, lineage};
 use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{Failure, GetRoster, Roster};
@@ -35,7 +35,7 @@ impl Client {
     /// Refuse the certificates that the node at this address knows as revoked. Does nothing if it does not answer.
     pub async fn learn_revocations(&self, node: SocketAddr, deadline: Instant) {
         let Some(keys) = &self.inner.links.own.keys else { return };
-        let learned = Box::pin(gossip::learn(&self.link_to(node), keys, Scope::Revocations, deadline)).await;
+        let learned = Box::pin(gossip::learn(&self.link_to(node), keys, LedgerPart::Revocations, deadline)).await;
         if learned.is_ok() {
             // Saving fails if the certificate directory is read-only. Then the next process learns the same again.
             let _ = timeout_at(deadline.into(), keys.save_ledger()).await;
