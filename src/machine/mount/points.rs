@@ -10,7 +10,7 @@ use super::guard::{MountPoint, is_closed};
 use super::probe::{Health, health};
 pub use crate::fuse::Unmount;
 use crate::fuse::table::{is_automounted, mounted_at};
-use crate::fuse::{ForeignNote, try_unmount};
+use crate::fuse::{ForeignMarker, try_unmount};
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::{fstab, mounts};
@@ -161,7 +161,7 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
     // A queue marker tells the next mount what the end of this one may have lost. It is obsolete after a clean unmount
     // of a running mount, which has locked it. But a mount that is dead, or that continues after a lazy unmount, may
     // have losses that nobody was told of.
-    let mut obsolete_markers = ForeignNote::all(dir);
+    let mut obsolete_markers = ForeignMarker::all(dir);
     obsolete_markers.retain(|marker| !is_lazy && marker.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;
     for marker in &obsolete_markers {

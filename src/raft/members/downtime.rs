@@ -100,7 +100,8 @@ pub struct Downtime {
 impl Downtime {
     /// Must be called before Raft applies anything.
     pub fn new(log: Log, published: Arc<Published>) -> Downtime {
-        let record = log.note().and_then(|bytes| payload::decode_formatted::<ClockRecord>("clock", &bytes).ok());
+        let record =
+            log.read_clock_file().and_then(|bytes| payload::decode_formatted::<ClockRecord>("clock", &bytes).ok());
         let seen =
             record.map(|ClockRecord { term, cluster, wall }| SeenStamp { term, cluster, at: SeenAt::Wall(wall) });
         let last_at_start = log.state().last.map_or(0, |last| last.index);
@@ -122,7 +123,7 @@ impl Downtime {
             let log = self.log.clone();
             let written = blocking(move || {
                 let bytes = payload::encode_formatted("clock", &record).map_err(io_error)?;
-                log.write_note(&bytes, durable)
+                log.write_clock_file(&bytes, durable)
             });
             if let Err(e) = written.await {
                 tracing::debug!("cannot record the cluster time: {e}");
@@ -174,14 +175,14 @@ fn since_1970() -> Duration {
 /// The cluster time that is recorded.
 #[cfg(test)]
 pub fn recorded_time(log: &Log) -> Option<ClusterTime> {
-    payload::decode_formatted::<ClockRecord>("clock", &log.note()?).ok().map(|record| record.cluster)
+    payload::decode_formatted::<ClockRecord>("clock", &log.read_clock_file()?).ok().map(|record| record.cluster)
 }
 
 /// Make a stopped node believe that it stopped so many hours earlier; negative: later.
 #[cfg(test)]
 pub fn age_record(log: &Log, hours: i64) {
-    let mut record: ClockRecord = payload::decode_formatted("clock", &log.note().unwrap()).unwrap();
+    let mut record: ClockRecord = payload::decode_formatted("clock", &log.read_clock_file().unwrap()).unwrap();
     let by = Duration::from_secs(3600 * hours.unsigned_abs());
     record.wall = if hours > 0 { record.wall - by } else { record.wall + by };
-    log.write_note(&payload::encode_formatted("clock", &record).unwrap(), true).unwrap();
+    log.write_clock_file(&payload::encode_formatted("clock", &record).unwrap(), true).unwrap();
 }

@@ -31,12 +31,12 @@ pub fn save(log: &Log, lost: &[LogIndex]) -> io::Result<()> {
     let ends = lost.first().zip(lost.last());
     let range = ends.map(|(first, last)| LostRange { within: *first..=*last, count: lost.len() as u64 });
     let durable = true;
-    log.write_named_note(LOST_FILE, &codec::encode(LOST_FILE, &range).map_err(io_error)?, durable)
+    log.write_sidecar(LOST_FILE, &codec::encode(LOST_FILE, &range).map_err(io_error)?, durable)
 }
 
 /// The recorded range. `None`: no bodies are lost, or the file cannot be read.
 pub async fn load(log: &Log) -> Option<LostRange> {
     let log = log.clone();
-    let Ok(Some(bytes)) = blocking(move || Ok(log.named_note(LOST_FILE))).await else { return None };
+    let Ok(Some(bytes)) = blocking(move || Ok(log.read_sidecar(LOST_FILE))).await else { return None };
     codec::decode::<Option<LostRange>>(LOST_FILE, &bytes).ok().flatten()
 }

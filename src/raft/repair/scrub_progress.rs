@@ -50,14 +50,14 @@ pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
 
 async fn load<T: DeserializeOwned + Default>(log: &Log, name: &'static str) -> T {
     let log = log.clone();
-    let bytes = blocking(move || Ok(log.named_note(name))).await.unwrap_or_default();
+    let bytes = blocking(move || Ok(log.read_sidecar(name))).await.unwrap_or_default();
     bytes.and_then(|bytes| codec::decode(name, &bytes).ok()).unwrap_or_default()
 }
 
 async fn save(log: &Log, name: &'static str, value: impl Serialize + Send + 'static) {
     let log = log.clone();
     let durable = false;
-    let write = move || log.write_named_note(name, &codec::encode(name, &value).map_err(io_error)?, durable);
+    let write = move || log.write_sidecar(name, &codec::encode(name, &value).map_err(io_error)?, durable);
     if let Err(error) = blocking(write).await {
         tracing::debug!("cannot write the note {name}: {error}");
     }
