@@ -328,7 +328,7 @@ impl Node {
         let replica = self.replica.clone();
         let stop = self.stop_front_ends.clone();
         let rewriter = async move {
-            stop.run_until_cancelled(replica.rewrite_worn_files(mode)).await;
+            stop.run_until_cancelled(replica.defragment_files(mode)).await;
         };
         self.spawn_essential("the rewriter", &self.stop_front_ends, rewriter);
     }

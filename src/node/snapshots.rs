@@ -55,7 +55,7 @@ async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
 /// Make room on full disks, if scheduled snapshots keep deleted data.
 async fn delete_oldest(replica: &Replica) {
     let body_length = |index| replica.body_length(index);
-    let deletion = compute(|| replica.state().relief_for_disks_with(&body_length));
+    let deletion = compute(|| replica.state().deletion_for_full_disks_with(&body_length));
     if let Some(command) = deletion {
         tracing::warn!("the disks are full: deleting the oldest scheduled snapshots");
         propose(replica, command).await;

@@ -505,7 +505,7 @@ impl Start {
             tokio::spawn(campaign(replica.clone()));
         }
         let rewriter = replica.clone();
-        tokio::spawn(async move { rewriter.rewrite_worn_files(self.rewriting).await });
+        tokio::spawn(async move { rewriter.defragment_files(self.rewriting).await });
         tokio::spawn(snapshots::run(replica.clone(), stop.clone()));
         tokio::spawn(expiry::run(replica.clone(), stop.clone()));
         tokio::spawn(members::register_start(server.clone(), replica.clone(), stop.clone()));

@@ -247,7 +247,7 @@ impl Replica {
         let last = self.last_verdict.lock().clone();
         match last {
             Some(last) if last.session == session && last.sequence == sequence => *command = last.command,
-            _ => compute(|| self.state().judge(command, self.are_disks_full())),
+            _ => compute(|| self.state().fill_verdict(command, self.are_disks_full())),
         }
         if matches!(command, SnapshotCommand::Create { .. }) {
             *self.last_verdict.lock() = Some(SnapshotVerdict { session, sequence, command: command.clone() });

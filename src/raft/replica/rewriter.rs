@@ -2,10 +2,10 @@
 //!
 //! For example, a program appends 100 bytes at a time, so each mebibyte of its file has ten thousand extents. The
 //! leader reads such a range, and proposes it as the body of one `Rewrite` entry, which replaces the extents with one.
-//! [`keelfs_fs::wear`] chooses the ranges. This file reads and proposes them, and decides how much time and space that
+//! [`keelfs_fs::fragmentation`] chooses the ranges. This file reads and proposes them, and decides how much time and space that
 //! may take. There are two kinds of rewrites:
 //!
-//! * Usually, a *survey* of the files finds fragmented *windows*, parts of about one mebibyte, and these are rewritten.
+//! * Usually, a *tracker* of the files finds fragmented *windows*, parts of about one mebibyte, and these are rewritten.
 //! * While a disk is nearly full, the leader also *evacuates* bodies: it copies the little that files still use of a
 //!   body, so that the whole body can be freed.
 //!
@@ -18,7 +18,7 @@ use crate::repair::bodies::repair_body;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
-use keelfs_fs::wear::{Judge, Room, Survey};
+use keelfs_fs::fragmentation::{FragmentationTracker, RewritePolicy, SpareCapacity};
 use keelfs_fs::{Command, CopiedExtent, LogIndex, REWRITES_FORMAT, Request, Rewrite};
 use keelfs_log::{Log, StorageError};
 use std::collections::{BTreeSet, VecDeque};
@@ -33,7 +33,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const EAGER_INTERVAL: Duration = Duration::from_millis(100);
 /// A file is idle if it has not been written for so long.
 const IDLE_TIME: Duration = Duration::from_secs(30);
-/// The survey takes at most one part in so many of the time.
+/// The tracker takes at most one part in so many of the time.
 const SURVEY_PARTS: u32 = 30;
 /// The pause after a rewrite is as long as the rewrite. While clients write, it is so many times as long, unless the
 /// rewrite is urgent.
@@ -122,13 +122,13 @@ struct Rewriter<'a> {
     replica: &'a Replica,
     /// The mode is [`Rewriting::Always`].
     is_eager: bool,
-    survey: Survey,
-    /// What the last survey has seen.
-    surveyed: SurveyedAt,
+    tracker: FragmentationTracker,
+    /// What the last tracker has seen.
+    scanned: ScannedAt,
     next_survey: Instant,
     /// The applied entry at earlier times, oldest first. Only the first may be older than [`IDLE_TIME`].
     marks: VecDeque<(Instant, LogIndex)>,
-    /// No disk was nearly full at the last survey.
+    /// No disk was nearly full at the last tracker.
     has_space: bool,
     /// How much more memory rewrites may cause the snapshots of the tree to take, and when that is counted again.
     spare_memory: u64,
@@ -145,9 +145,9 @@ struct Rewriter<'a> {
     credit_bytes: u64,
 }
 
-/// The two indexes on which a survey depends, besides the free space.
+/// The two indexes on which a tracker depends, besides the free space.
 #[derive(Default, PartialEq, Eq)]
-struct SurveyedAt {
+struct ScannedAt {
     applied: LogIndex,
     /// See [`Rewriter::idle_after`].
     idle_after: LogIndex,
@@ -168,8 +168,8 @@ impl Rewriter<'_> {
         Rewriter {
             replica,
             is_eager,
-            survey: Survey::default(),
-            surveyed: SurveyedAt::default(),
+            tracker: FragmentationTracker::default(),
+            scanned: ScannedAt::default(),
             next_survey: now,
             marks: VecDeque::from([(now, LogIndex(0))]),
             has_space: false,
@@ -183,14 +183,14 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Survey and rewrite in turns, until the due rewrites are done.
+    /// Scan and rewrite in turns, until the due rewrites are done.
     async fn round(&mut self) -> io::Result<()> {
         loop {
             self.mark_time();
             if self.replica.is_witness() || self.would_fill_witness() {
                 return Ok(());
             }
-            let evacuation = self.update_survey();
+            let evacuation = self.update_tracker();
             for rewrite in evacuation {
                 self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
@@ -235,24 +235,24 @@ impl Rewriter<'_> {
         applied
     }
 
-    /// Update the survey, if that is due and something may have changed. Returns the rewrites of an evacuation, if a
+    /// Update the tracker, if that is due and something may have changed. Returns the rewrites of an evacuation, if a
     /// disk is nearly full.
-    fn update_survey(&mut self) -> Vec<Rewrite> {
+    fn update_tracker(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
-        let current = SurveyedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
-        let is_unchanged = current == self.surveyed && self.has_space;
+        let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
+        let is_unchanged = current == self.scanned && self.has_space;
         if began < self.next_survey || is_unchanged {
             return Vec::new();
         }
         let evacuation = compute(|| {
             self.measure_room();
-            let has_visited_all_extents = self.with_rules(|rules, survey| survey.update(rules));
+            let has_visited_all_extents = self.with_rules(|rules, tracker| tracker.update(rules));
             if has_visited_all_extents {
                 self.nothing_to_evacuate_at = None;
             }
             self.plan_evacuation()
         });
-        self.surveyed = current;
+        self.scanned = current;
         self.next_survey = began + SURVEY_PARTS * began.elapsed();
         evacuation
     }
@@ -268,19 +268,19 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Call `ask` with the survey, and with the rules that decide what is worth a rewrite in the current state.
-    fn with_rules<T>(&mut self, ask: impl FnOnce(&Judge, &mut Survey) -> T) -> T {
+    /// Call `ask` with the tracker, and with the rules that decide what is worth a rewrite in the current state.
+    fn with_rules<T>(&mut self, ask: impl FnOnce(&RewritePolicy, &mut FragmentationTracker) -> T) -> T {
         let state = &self.replica.state();
         let log = &self.replica.parts.log;
         let idle_after = self.idle_after();
         let body_length = &|index: LogIndex| log.body_length(index.0).filter(|_| !self.unreadable.contains(&index));
         let room = match (self.has_space, self.spare_memory) {
-            (false, _) => Room::NoSpace,
-            (true, 0) => Room::NoMemory,
-            (true, _) => Room::Plenty,
+            (false, _) => SpareCapacity::NoSpace,
+            (true, 0) => SpareCapacity::NoMemory,
+            (true, _) => SpareCapacity::Plenty,
         };
-        let rules = Judge { state, body_length, room, rested: idle_after, is_eager: self.is_eager };
-        ask(&rules, &mut self.survey)
+        let rules = RewritePolicy { state, body_length, room, rested: idle_after, is_eager: self.is_eager };
+        ask(&rules, &mut self.tracker)
     }
 
     /// The rewrites of the next evacuation, if one is due.
@@ -296,24 +296,24 @@ impl Rewriter<'_> {
         }
 
         let budget = (self.replica.parts.disks.least_free() / 8).clamp(EVACUATION_BYTES_MIN, EVACUATION_BYTES_MAX);
-        let rewrites = self.with_rules(|rules, _| rules.relief(purged, budget));
+        let rewrites = self.with_rules(|rules, _| rules.rewrites_for_full_disks(purged, budget));
         self.evacuated = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
         self.nothing_to_evacuate_at = rewrites.is_empty().then_some(purged);
         rewrites
     }
 
-    /// Rewrite the fragmented windows that the survey has found, until the time `end`.
+    /// Rewrite the fragmented windows that the tracker has found, until the time `end`.
     async fn rewrite_windows(&mut self, end: Instant) -> io::Result<()> {
         let allows_non_urgent =
             self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
         let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
-        for window in self.survey.due(gain_min) {
+        for window in self.tracker.due(gain_min) {
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
                 break;
             }
-            // The window may have changed since the survey.
-            let examined = compute(|| self.with_rules(|rules, survey| survey.examine(rules, window)));
+            // The window may have changed since the tracker.
+            let examined = compute(|| self.with_rules(|rules, tracker| tracker.examine(rules, window)));
             let Some(fragmented) = examined else { continue };
             let pace = Pace { is_urgent: fragmented.gain_percent >= URGENT_GAIN_PERCENT, is_busy: fragmented.is_busy };
             for rewrite in fragmented.rewrites {
