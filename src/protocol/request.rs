@@ -20,7 +20,8 @@ use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use keelfs_base::limits::{ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, PATH_BYTES_MAX};
 use keelfs_fs::{
-    self as fs, Answer, ClusterTime, Ino, LogIndex, Outcome, Query, Queued, Receipt, Refusal, Sequence, SessionId,
+    self as fs, Answer, ClusterTime, DelegationStatus, Ino, LogIndex, Outcome, Query, Queued, Refusal, Sequence,
+    SessionId,
 };
 use keelfs_net::{Message, NodeAddress, NodeId};
 use serde::{Deserialize, Serialize};
@@ -199,7 +200,7 @@ requests! {
     /// order. The body of the message is the concatenation of their bodies. Without entries, the node reports the
     /// client's delegation from its own state.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
-        -> Receipt(Result<Box<Receipt>, Refusal>);
+        -> Receipt(Result<Box<DelegationStatus>, Refusal>);
     /// A query or a read from the holder of a delegation. It does not recall the delegation of the session `holder`.
     HolderRead { holder: SessionId, read: Read };
     /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.

@@ -13,7 +13,7 @@ use crate::values::{Capacity, Events, Gap, Head, LeasedAnswer, LeasedHead, OpenF
 use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use keelfs_base::limits::FRAME_HEADER_BYTES_MAX;
-use keelfs_fs::{self as fs, Answer, ClusterTime, Ino, LogIndex, Outcome, Receipt, Refusal};
+use keelfs_fs::{self as fs, Answer, ClusterTime, DelegationStatus, Ino, LogIndex, Outcome, Refusal};
 use keelfs_net::{Message, NodeId};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -57,7 +57,7 @@ pub enum Response {
     View(Option<LogIndex>),
     Events(Result<Events, Gap>),
     Format(u32),
-    Receipt(Result<Box<Receipt>, Refusal>),
+    Receipt(Result<Box<DelegationStatus>, Refusal>),
     Activity(fs::Activity),
     Labels(Vec<String>),
     OpenFiles(Vec<OpenFiles>),
@@ -168,9 +168,9 @@ impl Response {
                 let outcome = Err(Refusal::NoSpace);
                 (Response::Submitted(Submitted::Outcome { outcome, uncertain }), Self::QUOTA_EXCEEDED)
             }
-            Response::Receipt(Ok(ref receipt)) => {
+            Response::Receipt(Ok(ref status)) => {
                 // Earlier releases lack the field `answered`, so the header omits it.
-                let time = codec::encode("time", &receipt.answered).unwrap_or_default();
+                let time = codec::encode("time", &status.answered).unwrap_or_default();
                 return Some((Cow::Borrowed(self), time.into()));
             }
             _ => return None,
@@ -188,7 +188,7 @@ impl Response {
             (Response::Submitted(Submitted::Outcome { outcome: Err(refusal), .. }), Self::QUOTA_EXCEEDED) => {
                 *refusal = Refusal::QuotaExceeded;
             }
-            (Response::Receipt(Ok(receipt)), _) => receipt.answered = codec::decode("time", body).unwrap_or(None),
+            (Response::Receipt(Ok(status)), _) => status.answered = codec::decode("time", body).unwrap_or(None),
             _ => {}
         }
         self

@@ -16,8 +16,8 @@ use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
 use keelfs_base::timing::{HOLDER_SILENT_NS, RECALL_TIME_MIN};
 use keelfs_fs::{
-    Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
-    Sequence, SessionId,
+    Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, DelegationStatus, LogIndex, QueuedStep, Refusal,
+    Request, Sequence, SessionId,
 };
 use keelfs_protocol::{Flush, Tried, TryError, Unavailable, check_body, deadline};
 use keelfs_raft::{Replica, wall_clock};
@@ -134,14 +134,14 @@ impl Delegations {
 
     /// Have the leader propose a holder's queued entries, and return the state of the holder's delegation afterwards.
     /// `is_forwarded`: the request comes from another node, which takes this node for the leader.
-    pub async fn flush(&self, mut flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<Receipt>> {
+    pub async fn flush(&self, mut flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<DelegationStatus>> {
         // Without entries, the holder only asks about its delegation.
         if flush.entries.is_empty() {
             let state = self.replica.state();
             if state.format() < DELEGATIONS_FORMAT {
                 return Ok(Err(Refusal::Unsupported));
             }
-            return Ok(Ok(state.receipt(flush.session, &[]).into()));
+            return Ok(Ok(state.delegation_status(flush.session, &[]).into()));
         }
         if is_forwarded && !self.leader.is_leader() {
             return Err(TryError::NotLeader { leader: None });
@@ -164,7 +164,7 @@ impl Delegations {
         &self,
         Flush { session, first_outstanding, entries, .. }: Flush,
         mut bodies: Bytes,
-    ) -> Tried<Box<Receipt>> {
+    ) -> Tried<Box<DelegationStatus>> {
         let has_space = self.replica.reservable_bytes() >= FREE_BYTES_MIN;
         // The inodes that the last grant among the entries asks for.
         let mut asked = Vec::new();
@@ -187,7 +187,7 @@ impl Delegations {
 
         // A lack of space ends the delegation. The response says so, but a client with a scoped certificate could
         // ignore the response. So the recall is an entry too.
-        if !has_space && let Some(delegation) = self.replica.state().receipt(session, &[]).delegation {
+        if !has_space && let Some(delegation) = self.replica.state().delegation_status(session, &[]).delegation {
             let recall = Command::Recall(Blocked { delegation, cause: Cause::Space });
             requests.push((Request::sessionless(recall), Bytes::new()));
         }
@@ -196,11 +196,11 @@ impl Delegations {
             return Ok(Err(refusal));
         }
 
-        let mut receipt = self.replica.state().receipt(session, &asked);
-        if !has_space && receipt.recalled.is_none() {
-            receipt.recalled = Some(Cause::Space);
+        let mut status = self.replica.state().delegation_status(session, &asked);
+        if !has_space && status.recalled.is_none() {
+            status.recalled = Some(Cause::Space);
         }
-        receipt.answered = Some(wall_clock());
-        Ok(Ok(receipt.into()))
+        status.answered = Some(wall_clock());
+        Ok(Ok(status.into()))
     }
 }

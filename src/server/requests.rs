@@ -557,7 +557,12 @@ impl Server {
     }
 
     /// Pass queued entries on, unless this node no longer hears of a leader. Sending them again is always safe.
-    pub(crate) async fn flush(&self, flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<fs::Receipt>> {
+    pub(crate) async fn flush(
+        &self,
+        flush: Flush,
+        body: Bytes,
+        is_forwarded: bool,
+    ) -> Tried<Box<fs::DelegationStatus>> {
         let flushed = self.inner.reader.delegations.flush(flush, body, is_forwarded);
         self.unless_leaderless(Freshness::Linearizable, flushed).await
     }

@@ -370,7 +370,7 @@ impl ScopedClient<'_> {
 
     /// Pass on the queued entries of write-behind. The node only adds the client's directory to each grant. The state
     /// machine then grants only what lies within that directory, and lets queued changes use nothing else.
-    async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::Receipt>> {
+    async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::DelegationStatus>> {
         let server = &self.scoped.server;
         let until = deadline(flush.wait_ms);
         if self.scope.read_only {

@@ -2,12 +2,12 @@
 //!
 //! `make` compares the times of files that different mounts have written. So the error of this clock must be below the
 //! time in which one machine can tell another of its change. A commit takes much longer than that, so one reading of
-//! the leader's clock is not enough. Each receipt has two readings, before and after the commit, as in NTP (RFC 5905,
+//! the leader's clock is not enough. Each status has two readings, before and after the commit, as in NTP (RFC 5905,
 //! section 8).
 //!
 //! For example, a request is sent at 0 ms, and its response arrives at 10 ms. The leader's clock showed 100.1 ms at the
 //! stamp, and 109.9 ms at the response. At the arrival, that clock therefore shows at least 109.9 ms, and at most 110.1
-//! ms. The fastest messages give the closest bounds, so the bounds of all receipts are combined.
+//! ms. The fastest messages give the closest bounds, so the bounds of all statuses are combined.
 
 use keelfs_fs::Timestamp;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

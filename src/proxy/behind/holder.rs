@@ -2,15 +2,15 @@
 //! here waits or sends.
 //!
 //! A client has at most one delegation. Grants, changes and the return all travel through the same [`Queue`], and the
-//! cluster answers each request with a [`Receipt`], which describes the delegation after these entries. For example:
+//! cluster answers each request with a [`DelegationStatus`], which describes the delegation after these entries. For example:
 //!
 //! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::wanted`], and waits.
 //! 2. The sender calls [`Holder::next_request`], which queues a grant for 5, and for inodes that will probably be
 //!    needed.
-//! 3. [`Holder::confirm`] gets the receipt. That begins the [`Delegation`], and copies the granted inodes into its
+//! 3. [`Holder::confirm`] gets the status. That begins the [`Delegation`], and copies the granted inodes into its
 //!    shadow. The waiting command now runs on the shadow. Later grants add inodes to the same delegation.
 //! 4. The delegation is recalled, or the client becomes idle. `next_request` queues the return.
-//! 5. The receipt of the return names no delegation, so `confirm` drops the shadow.
+//! 5. The status of the return names no delegation, so `confirm` drops the shadow.
 //!
 //! Invariants:
 //!
@@ -28,13 +28,13 @@ use keelfs_base::limits::QUEUED_ITEMS_MAX;
 use keelfs_base::timing::{DELEGATION_HOLD_TIME, SHADOW_VALID_TIME};
 use keelfs_base::uptime::since_boot;
 use keelfs_fs::{
-    Attributes, CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep, Receipt, SessionId,
-    Shadow, Timestamp,
+    Attributes, CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep,
+    SessionId, Shadow, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How far the time of a queued change may be ahead of the leader's clock in the last receipt. This leaves a margin to
+/// How far the time of a queued change may be ahead of the leader's clock in the last status. This leaves a margin to
 /// what the cluster allows.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
@@ -110,7 +110,7 @@ impl Delegation {
         self.phase == Phase::InUse && since_boot() < self.valid_until
     }
 
-    /// How long the shadow stays valid without another receipt.
+    /// How long the shadow stays valid without another status.
     pub fn usable_time(&self) -> Duration {
         self.valid_until.saturating_sub(since_boot())
     }
@@ -239,11 +239,18 @@ impl Holder {
 
     // --- responses
 
-    /// Take the receipt of a request whose entries the cluster has applied.
-    pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: SendTime, now: Instant) {
-        let recalled = receipt.recalled;
-        if let Some(id) = receipt.delegation {
-            self.begin_or_renew(id, session, receipt, sent, now);
+    /// Take the status of a request whose entries the cluster has applied.
+    pub fn confirm(
+        &mut self,
+        session: SessionId,
+        entries: &[Queued],
+        status: DelegationStatus,
+        sent: SendTime,
+        now: Instant,
+    ) {
+        let recalled = status.recalled;
+        if let Some(id) = status.delegation {
+            self.begin_or_renew(id, session, status, sent, now);
         } else if entries.iter().any(|entry| entry.step == QueuedStep::Return) {
             self.forget_delegation();
         } else if let Some(delegation) = &mut self.delegation {
@@ -268,13 +275,20 @@ impl Holder {
         }
     }
 
-    /// Begin the delegation that a receipt names, or extend its validity. Newly granted inodes go into the shadow.
-    fn begin_or_renew(&mut self, id: LogIndex, session: SessionId, receipt: Receipt, sent: SendTime, now: Instant) {
+    /// Begin the delegation that a status names, or extend its validity. Newly granted inodes go into the shadow.
+    fn begin_or_renew(
+        &mut self,
+        id: LogIndex,
+        session: SessionId,
+        status: DelegationStatus,
+        sent: SendTime,
+        now: Instant,
+    ) {
         let valid_until = sent.since_boot + SHADOW_VALID_TIME;
-        let time_max = receipt.clock.after(AHEAD_NS_MAX);
+        let time_max = status.clock.after(AHEAD_NS_MAX);
         // A leader of an earlier release reads its clock only once.
-        let answered = receipt.answered.unwrap_or(receipt.clock);
-        let clock = LeaderClock::measured(sent.at, receipt.clock, answered, now);
+        let answered = status.answered.unwrap_or(status.clock);
+        let clock = LeaderClock::measured(sent.at, status.clock, answered, now);
 
         let delegation = self.delegation.get_or_insert_with(|| Delegation {
             id,
@@ -290,7 +304,7 @@ impl Holder {
         delegation.valid_until = valid_until;
         delegation.clock = clock.narrowed_by(delegation.clock);
         delegation.time_max = time_max;
-        delegation.shadow.take(receipt);
+        delegation.shadow.take(status);
     }
 
     /// End the delegation, if there is one, and stop asking for grants for a while. The commands that wait for a grant

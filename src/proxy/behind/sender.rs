@@ -1,7 +1,7 @@
 //! The sender: the task that sends the queue, until the cluster has it or the session has ended.
 //!
 //! The sender gathers changes for a moment, unless somebody waits for them. Then it sends the next entries in a `Flush`
-//! request, and passes the receipt to the [holder](super::holder). If it holds a delegation but has nothing to send, it
+//! request, and passes the status to the [holder](super::holder). If it holds a delegation but has nothing to send, it
 //! asks its node whether the delegation was recalled, because a node cannot call a client.
 //!
 //! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
@@ -23,7 +23,7 @@ use futures_util::stream::FuturesOrdered;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_base::timing::{FLUSH_TRY_TIME, TRY_TIME};
 use keelfs_base::uptime::since_boot;
-use keelfs_fs::{Cause, Queued, QueuedStep, Receipt, Refusal, SessionId};
+use keelfs_fs::{Cause, DelegationStatus, Queued, QueuedStep, Refusal, SessionId};
 use keelfs_protocol::{Failure, Flush};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -43,7 +43,7 @@ const BYTES_PER_SECOND_MIN: usize = 16 << 10;
 const IN_FLIGHT_MAX: usize = 4;
 
 /// The cluster's final answer to a request. After a refusal, the queue cannot continue.
-type FlushResult = Result<Receipt, Refusal>;
+type FlushResult = Result<DelegationStatus, Refusal>;
 
 /// A request that the cluster has not confirmed yet.
 struct PendingFlush {
@@ -123,7 +123,7 @@ impl WriteBehindClient {
     }
 
     /// Send a request without entries, which the node answers from its own state.
-    async fn ask_about_delegation(&self, session: &Session) -> Result<Receipt, Failure> {
+    async fn ask_about_delegation(&self, session: &Session) -> Result<DelegationStatus, Failure> {
         let request = flush_request(session, Vec::new());
         self.shared.client.flush(&request, &Bytes::new(), Instant::now() + FLUSH_TRY_TIME).await
     }
@@ -158,7 +158,7 @@ impl WriteBehindClient {
     /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
     /// try that fails, and returns that request and the later ones, which must all be repeated.
     async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // A receipt describes the state after all entries that have arrived, even those of later requests. So a request
+        // A status describes the state after all entries that have arrived, even those of later requests. So a request
         // with a grant or the return travels alone.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
@@ -196,9 +196,9 @@ impl WriteBehindClient {
         let was_given_up = holder.queue.confirmed >= last;
         match result {
             _ if was_given_up => {}
-            Ok(receipt) => {
+            Ok(status) => {
                 holder.queue.confirm(last, &payload, received - sent.at);
-                holder.confirm(session.id, &flush.entries, receipt, sent, received);
+                holder.confirm(session.id, &flush.entries, status, sent, received);
                 self.report_durable(&holder.queue);
             }
             Err(refusal) => {
@@ -264,7 +264,7 @@ impl WriteBehindClient {
             let flushed = self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await;
             self.shared.is_active.store(true, Relaxed);
             match flushed {
-                Ok(receipt) => Some(Ok(receipt)),
+                Ok(status) => Some(Ok(status)),
                 Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => Some(Err(refusal)),
                 Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),
                 Err(_) => None,
@@ -277,8 +277,8 @@ impl WriteBehindClient {
         tokio::select! {
             biased;
             () = self.urgent.notified() => {}
-            receipt = self.ask_about_delegation(session) => {
-                let Ok(Receipt { delegation, recalled: Some(cause), .. }) = receipt else { return };
+            status = self.ask_about_delegation(session) => {
+                let Ok(DelegationStatus { delegation, recalled: Some(cause), .. }) = status else { return };
                 let mut holder = self.holder.lock();
                 // The node's state may be old, and describe an earlier delegation.
                 if holder.delegation_id() != delegation {

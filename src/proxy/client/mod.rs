@@ -265,7 +265,12 @@ impl Client {
     }
 
     /// Send queued entries of write-behind. `body` is the concatenation of their bodies.
-    pub(super) async fn flush(&self, flush: &Flush, body: &Bytes, deadline: Instant) -> Result<fs::Receipt, Failure> {
+    pub(super) async fn flush(
+        &self,
+        flush: &Flush,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<fs::DelegationStatus, Failure> {
         let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
         let answered = self.call(None, Retry::WithoutTryLimit, request, body, deadline).await?;
         Ok(*answered.response?)

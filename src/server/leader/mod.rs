@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::Either;
 use keelfs_base::limits::COMMAND_BYTES_MAX;
 use keelfs_base::timing::{ELECTION_TIMEOUT_MAX, HEARTBEAT_INTERVAL};
-use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
+use keelfs_fs::{self as fs, ClusterTime, DelegationStatus, LogIndex, Outcome, Refusal};
 use keelfs_net::{Identity, NodeId};
 use keelfs_protocol::links::{ConnectionKind, Destination, Links, lost};
 use keelfs_protocol::{
@@ -144,21 +144,21 @@ impl<P: Proposer> LeaderClient<P> {
     }
 
     /// Pass queued entries to the leader. If this node leads, `propose_here` is called instead.
-    pub(crate) async fn flush<F: Future<Output = Tried<Box<Receipt>>>>(
+    pub(crate) async fn flush<F: Future<Output = Tried<Box<DelegationStatus>>>>(
         &self,
         flush: Flush,
         body: Bytes,
         deadline: Instant,
         propose_here: impl FnOnce(Flush, Bytes) -> F,
-    ) -> Tried<Box<Receipt>> {
+    ) -> Tried<Box<DelegationStatus>> {
         let leader = self.wait_for_leader(deadline).await?;
         let Some(address) = self.remote_address(leader)? else {
             return self.while_leader_is(leader, deadline, propose_here(flush, body)).await;
         };
         let to = Destination { address, node: Some(leader), lane: ConnectionKind::Queue };
         let forwarded = self.links.ask(to, flush, body, deadline);
-        let receipt = self.while_leader_is(leader, deadline, forwarded).await.map(|(receipt, _)| receipt);
-        self.delay_if_unreachable(leader, deadline, receipt).await
+        let status = self.while_leader_is(leader, deadline, forwarded).await.map(|(status, _)| status);
+        self.delay_if_unreachable(leader, deadline, status).await
     }
 
     /// A log index at or above that of every change that completed before this call. `confirmed`: a majority must
