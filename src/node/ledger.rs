@@ -64,9 +64,9 @@ impl LedgerSync {
                 // Once the node has applied its own start, it has also applied all earlier moves, and so knows its address.
                 // Each round records the certificate again, because a reload can change it, and a move the address.
                 if replica.state().node_start(self.node) == Some(&replica.start_noted()) {
-                    self.record_own_certificate(&replica.places());
+                    self.record_own_certificate(&replica.member_addresses());
                 }
-                let is_answered = self.round(replica.places(), answer_time).await;
+                let is_answered = self.round(replica.member_addresses(), answer_time).await;
                 answer_time = if is_answered { ANSWER_TIME } else { ANSWER_TIME_MAX };
             }
         };

@@ -73,7 +73,7 @@ pub(super) async fn keep_identity(
 async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) -> Infallible {
     let mut last_members = BTreeMap::new();
     loop {
-        let members = replica.places();
+        let members = replica.member_addresses();
         if members != last_members {
             if let Err(e) = record_membership(directory, &last_members, members.clone()) {
                 tracing::warn!("cannot record the membership, which is needed only if the log is damaged: {e}");

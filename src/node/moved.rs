@@ -58,7 +58,7 @@ impl AddressWatcher {
         // The last address whose failure was logged.
         let mut reported = None;
         while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
-            let Some(node_address) = self.replica.own_place() else { continue };
+            let Some(node_address) = self.replica.own_address() else { continue };
             if covers(&self.listening, &node_address) {
                 continue;
             }

@@ -51,14 +51,14 @@ fn options(data: &Path) -> NodeOptions {
     }
 }
 
-fn places(members: &BTreeMap<NodeId, SocketAddr>) -> BTreeMap<NodeId, NodeAddress> {
+fn addresses(members: &BTreeMap<NodeId, SocketAddr>) -> BTreeMap<NodeId, NodeAddress> {
     members.iter().map(|(node, address)| (*node, (*address).into())).collect()
 }
 
 fn init(root: &Path, members: &BTreeMap<NodeId, SocketAddr>) {
     for node in members.keys().copied() {
         let data = root.join(node.to_string());
-        DataDirectory::init(InitOptions { data, cluster: CLUSTER, node, members: places(members), joins: false })
+        DataDirectory::init(InitOptions { data, cluster: CLUSTER, node, members: addresses(members), joins: false })
             .unwrap();
     }
 }
@@ -262,7 +262,7 @@ async fn starts_that_would_harm_the_cluster_are_refused() {
     one.stop().await;
     drop(one);
     std::fs::remove_dir_all(data(1)).unwrap();
-    let again = InitOptions { data: data(1), cluster: CLUSTER, node: 1, members: places(&members), joins: false };
+    let again = InitOptions { data: data(1), cluster: CLUSTER, node: 1, members: addresses(&members), joins: false };
     DataDirectory::init(again).unwrap();
     let refused = Node::start(options(&data(1))).await.err().unwrap();
     assert!(refused.message.contains("its disk was lost"), "{refused}");
@@ -277,7 +277,7 @@ async fn a_node_without_a_leader_refers_its_clients_to_others() {
     write(&one.proxy("writer"), "file", "x").await;
     // This node and the others have wrong addresses of each other.
     let data = root.path().join("cut off");
-    let cut_off = InitOptions { data, cluster: CLUSTER, node: 3, members: places(&elsewhere), joins: false };
+    let cut_off = InitOptions { data, cluster: CLUSTER, node: 3, members: addresses(&elsewhere), joins: false };
     let mut cut_off = Node::start(options(&DataDirectory::init(cut_off).unwrap().path)).await.unwrap();
     let client = || ClusterClient::new(vec![elsewhere[&3], members[&1]], CLUSTER).unwrap().proxy("client");
     // Less than a client waits for a node that is working on its request.

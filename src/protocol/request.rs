@@ -37,7 +37,7 @@ const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX *
 pub const OPEN_FILES_MAX: usize = 4096;
 /// The most mounts whose reports of open files a node collects.
 pub const REPORTING_MOUNTS_MAX: usize = 64;
-/// The most inodes in the [`fs::FormerPlace`] of a [`GetUsersOfDeleted`].
+/// The most inodes in the [`fs::DeletedFilesFilter`] of a [`GetUsersOfDeleted`].
 const FORMER_INODES_MAX: usize = 8;
 /// The most bytes that a response needs in addition to the requested data.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 256;
@@ -206,7 +206,7 @@ requests! {
     /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.
     GetActivity {} -> Activity(fs::Activity);
     /// Get the labels of the mounts that may still use files which were deleted in this part of the tree.
-    GetUsersOfDeleted { place: fs::FormerPlace, wait_ms: u32 } -> Labels(Vec<String>);
+    GetUsersOfDeleted { place: fs::DeletedFilesFilter, wait_ms: u32 } -> Labels(Vec<String>);
     /// Ask the mounts that use this node which files are open. Takes two seconds.
     ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
     /// From a mount: its open files, for a running `ListOpenFiles`.

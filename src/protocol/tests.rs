@@ -172,7 +172,7 @@ fn requests() -> Vec<Request> {
         query(Query::Delegations).with_holder(SessionId(7)),
         Flush { session: SessionId(7), first_outstanding: Sequence(3), entries: Vec::new(), wait_ms }.into(),
     ];
-    let place = fs::FormerPlace { within: vec![Ino(2)], directories_in: Some(Ino(3)) };
+    let place = fs::DeletedFilesFilter { within: vec![Ino(2)], directories_in: Some(Ino(3)) };
     let about_users = [GetActivity {}.into(), GetUsersOfDeleted { place, wait_ms }.into()];
     let (becomes, kind) = (TargetRole::Instead(2), NodeKind::Witness);
     let changes = [

@@ -68,8 +68,8 @@ pub struct Restore {
     pub missing: Option<Missing>,
     /// Set if the source is a database that has this journal in the snapshot.
     journal: Option<TreePath>,
-    /// See [`Plan::former_place`].
-    pub former_place: FormerPlace,
+    /// See [`Plan::deleted_files_filter`].
+    pub deleted_files_filter: DeletedFilesFilter,
 }
 
 impl Snapshot {
@@ -144,10 +144,11 @@ impl Snapshot {
         }
 
         // Programs may still use what is at the target now, or the inode that the source had in the live tree.
-        let mut former_place = plan.as_ref().map(|plan| plan.former_place(is_return)).unwrap_or_default();
-        former_place.within.extend(found.map(|found| found.ino));
+        let mut deleted_files_filter =
+            plan.as_ref().map(|plan| plan.deleted_files_filter(is_return)).unwrap_or_default();
+        deleted_files_filter.within.extend(found.map(|found| found.ino));
         if is_return {
-            former_place.within.push(source.ino.live());
+            deleted_files_filter.within.push(source.ino.live());
         }
         Ok(Restore {
             live,
@@ -160,7 +161,7 @@ impl Snapshot {
             plan,
             missing,
             journal,
-            former_place,
+            deleted_files_filter,
         })
     }
 }

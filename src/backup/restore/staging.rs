@@ -166,11 +166,11 @@ impl Plan {
 
     /// Programs may go on using replaced or deleted files instead of the restored ones. This tells where such files
     /// were. `is_return` says that the tree was saved at this path, so a deleted directory may have had the path.
-    pub fn former_place(&self, is_return: bool) -> FormerPlace {
+    pub fn deleted_files_filter(&self, is_return: bool) -> DeletedFilesFilter {
         match self.placement {
-            Placement::Exchange { .. } => FormerPlace { within: vec![self.parent.ino], directories_in: None },
+            Placement::Exchange { .. } => DeletedFilesFilter { within: vec![self.parent.ino], directories_in: None },
             Placement::Rename(_) => {
-                FormerPlace { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) }
+                DeletedFilesFilter { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) }
             }
         }
     }

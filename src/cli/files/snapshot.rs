@@ -221,7 +221,7 @@ async fn restore(
         warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
     let names = restore.count();
-    let former_place = restore.former_place.clone();
+    let deleted_files_filter = restore.deleted_files_filter.clone();
     let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
     if let Some(missing) = &restore.missing {
         object["left_out"] =
@@ -251,7 +251,7 @@ async fn restore(
         return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
     }
     let has_replaced = args.replace && !is_link;
-    object["still_used_by"] = report::warn_of_users(tree, &former_place, has_replaced).await.into();
+    object["still_used_by"] = report::warn_of_users(tree, &deleted_files_filter, has_replaced).await.into();
     output.show(&with_path(to, object), || {
         let to = for_stdout(to.as_bytes());
         let name = snapshot.name();

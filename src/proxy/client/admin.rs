@@ -86,7 +86,11 @@ impl Client {
 
     /// The labels of the mounts that may still use files which were deleted in this part of the tree. Refused for
     /// scoped certificates.
-    pub async fn users_of_deleted(&self, place: &fs::FormerPlace, deadline: Instant) -> Result<Vec<String>, Failure> {
+    pub async fn users_of_deleted(
+        &self,
+        place: &fs::DeletedFilesFilter,
+        deadline: Instant,
+    ) -> Result<Vec<String>, Failure> {
         self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
     }
 

@@ -70,7 +70,7 @@ async fn run(
     let archives = sources.len();
     let mut signals = Signals::listen()?;
     let was_saved_here = first_start.is_some_and(|start| guard::saved_path(&start, args) == remote.whole_path(path));
-    let former_place = plan.former_place(was_saved_here);
+    let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
     // A later archive may delete what exceeds a limit, so the upload must know whether one follows.
@@ -80,7 +80,7 @@ async fn run(
     let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut signals)).await?;
 
     report::warn_of_expired(expired);
-    let users = report::warn_of_users(tree, &former_place, replaces).await;
+    let users = report::warn_of_users(tree, &deleted_files_filter, replaces).await;
     if args.schedules {
         let schedules = last_start.map(|start| start.schedules).unwrap_or_default();
         restore_schedules(tree, path, &schedules).await?;

@@ -8,7 +8,7 @@ use crate::backup::restore::{Databases, Effect, EffectKind, mounts_with_open_fil
 use crate::cli::files::stat::kind;
 use crate::cli::output;
 use crate::client::{Client, TreePath};
-use crate::fs::{FormerPlace, Ino};
+use crate::fs::{DeletedFilesFilter, Ino};
 use crate::machine::console::{self, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::all_sessions;
@@ -128,7 +128,7 @@ async fn has_locks(tree: &Client, target: &TreePath) -> bool {
 
 /// Warn of the mounts whose programs may still use deleted files, and return them. `None`: the cluster does not tell,
 /// because the certificate is scoped or a node is old.
-pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: bool) -> Option<Vec<String>> {
+pub async fn warn_of_users(tree: &Client, place: &DeletedFilesFilter, has_replaced: bool) -> Option<Vec<String>> {
     let end = Instant::now() + ANSWER_TIME;
     loop {
         match tree.proxy.nodes().users_of_deleted(place, tree.deadline()).await {
@@ -150,7 +150,7 @@ pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: boo
 }
 
 /// Prints the warnings about `users`, the labels of the mounts that may still use deleted files.
-async fn name_users(tree: &Client, place: &FormerPlace, users: &[String]) {
+async fn name_users(tree: &Client, place: &DeletedFilesFilter, users: &[String]) {
     let sessions = all_sessions(tree).await.unwrap_or_default();
     let is_silent = |user: &&String| {
         let idle_ns = sessions.iter().filter(|session| session.label == **user).map(|session| session.idle_ns).min();
@@ -167,7 +167,7 @@ async fn name_users(tree: &Client, place: &FormerPlace, users: &[String]) {
 
     // The cluster knows the parent of a deleted directory, but not its name, so `users` includes the users of deleted
     // directories beside the target. Ask again without those.
-    let target = FormerPlace { within: place.within.clone(), directories_in: None };
+    let target = DeletedFilesFilter { within: place.within.clone(), directories_in: None };
     let certain = tree.proxy.nodes().users_of_deleted(&target, tree.deadline()).await.unwrap_or_default();
     for user in &active {
         let doubt = if certain.contains(user) { "" } else { " of the target or of a directory beside it" };
