@@ -6,7 +6,7 @@
 use super::diverged;
 use super::exit::{Exit, ExitError};
 use crate::log::Log;
-use crate::raft::{Ending, Replica};
+use crate::raft::{Replica, ReplicaFailure};
 use futures_util::FutureExt;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -41,16 +41,16 @@ impl Fatal {
     pub(super) fn watch_replica(&self, replica: Replica, data: PathBuf) {
         let fatal = self.clone();
         tokio::spawn(async move {
-            let ending = replica.failed().await;
+            let failure = replica.failed().await;
             // If the log has failed too, its reason is the cause: let it report first.
             tokio::time::sleep(LOG_REASON_DELAY).await;
-            fatal.report(match ending {
-                Ending::Storage(error) => ExitError::from(&*error),
-                Ending::Diverged(why) => {
+            fatal.report(match failure {
+                ReplicaFailure::Storage(error) => ExitError::from(&*error),
+                ReplicaFailure::Diverged(why) => {
                     crate::raft::compute(|| diverged::mark(&data, &why));
                     ExitError::new(Exit::Damaged, diverged::message(&data, &why))
                 }
-                Ending::Raft(why) => ExitError::failed(format!("raft has ended: {why}")),
+                ReplicaFailure::Raft(why) => ExitError::failed(format!("raft has ended: {why}")),
             });
         });
     }

@@ -63,7 +63,7 @@ impl LedgerSync {
                 until_next(INTERVAL).await;
                 // Once the node has applied its own start, it has also applied all earlier moves, and so knows its address.
                 // Each round records the certificate again, because a reload can change it, and a move the address.
-                if replica.state().node_start(self.node) == Some(&replica.start_noted()) {
+                if replica.state().node_start(self.node) == Some(&replica.node_start()) {
                     self.record_own_certificate(&replica.member_addresses());
                 }
                 let is_answered = self.round(replica.member_addresses(), answer_time).await;

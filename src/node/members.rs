@@ -40,7 +40,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Register this start with the cluster, and check regularly whether this process may continue, until `stop`.
 pub async fn register_start(server: Server, replica: Replica, stop: CancellationToken) {
     let node = replica.id();
-    let start = replica.start_noted();
+    let start = replica.node_start();
     loop {
         replica.examine_itself();
         if replica.state().node_start(node) != Some(&start) {
@@ -181,7 +181,7 @@ impl LogEndRecorder {
 
 /// How far the log of each node that responds reaches, where that is further than recorded.
 async fn holds_of_all(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> {
-    let own = NodeHolds { node: replica.id(), run: replica.start_noted().run, upto: replica.holds() };
+    let own = NodeHolds { node: replica.id(), run: replica.node_start().run, upto: replica.holds() };
     let peers = ask_peers(identity, &replica.members()).await;
     let others = peers.into_iter().map(|peer| NodeHolds { node: peer.node, run: peer.run, upto: LogIndex(peer.holds) });
     let state = replica.state();

@@ -544,7 +544,7 @@ async fn open_log_of_start(
     let own = Identity { cluster: directory.cluster, node: Some(directory.node), start: opening, keys };
     let log = open_log(directory, own.clone()).await?;
 
-    let log_end = log.reach();
+    let log_end = log.highest_index();
     memory::expect(log.snapshot_bytes());
     let start = Start { run, log_end, ..opening };
     Ok((log, Identity { start, ..own }))

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
-use crate::log::disk::rot::rot;
+use crate::log::disk::damage::damage_bytes;
 use crate::net::NodeId;
 use crate::proxy::Failure;
 use bytes::Bytes;
@@ -223,7 +223,7 @@ async fn damaged_bytes_are_served_from_a_peer_and_repaired() {
     two.stop().await;
     drop(two);
     let mut two = start(root.path(), 2).await;
-    rot(&root.path().join("2/log"), &body[100_000..100_064]);
+    damage_bytes(&root.path().join("2/log"), &body[100_000..100_064]);
     assert_eq!(read(&two.proxy("reader"), "file").await.unwrap(), body);
     let mut alone = two.proxy("alone");
     let head = Query::Lookup { parent: Ino::ROOT, name: Name::new(b"file").unwrap() };
@@ -235,7 +235,7 @@ async fn damaged_bytes_are_served_from_a_peer_and_repaired() {
     }
     one.stop().await;
     assert_eq!(alone.read_as(attributes.ino, 0, length, nearest, later()).await.unwrap().1, body, "repaired");
-    rot(&root.path().join("2/log"), &body[100_064..100_128]);
+    damage_bytes(&root.path().join("2/log"), &body[100_064..100_128]);
     let read = alone.read_as(attributes.ino, 0, 1 << 20, nearest, later()).await;
     assert!(matches!(read, Err(Failure::Damaged(_))), "without a peer it is an error, not {:?}", read.map(|_| "bytes"));
     alone = two.proxy("another range");

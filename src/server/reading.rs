@@ -25,7 +25,7 @@ use keelfs_protocol::{
     BodyPart, Capacity, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX, Tried,
     TryError, Unavailable,
 };
-use keelfs_raft::{Local, Replica, StorageError, compute};
+use keelfs_raft::{LocalAnswer, Replica, StorageError, compute};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
@@ -86,7 +86,7 @@ impl Reader {
 
     /// The published state, as fresh as requested.
     async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
-        self.replica.going_on()?;
+        self.replica.check_running()?;
         if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
             let is_applied = self.replica.wait_applied(index, deadline).await;
@@ -107,8 +107,8 @@ impl Reader {
         ReadOptions { freshness, deadline, .. }: ReadOptions,
         blockers: impl Fn(&State) -> Vec<Blocked>,
         evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
-    ) -> Result<Local<T>, TryError> {
-        self.replica.going_on()?;
+    ) -> Result<LocalAnswer<T>, TryError> {
+        self.replica.check_running()?;
         if freshness != Freshness::Nearest {
             self.must_be_data_node()?;
         }
@@ -126,15 +126,15 @@ impl Reader {
                 Freshness::Linearizable => self.replica.leases().answer(deadline, &evaluate_unless_blocked).await,
                 Freshness::Nearest | Freshness::Confirmed => None,
             };
-            let Local { value, dependencies } = match under_lease {
+            let LocalAnswer { value, dependencies } = match under_lease {
                 Some(local) => local,
                 None => {
                     let (value, _) = evaluate_unless_blocked(&self.state(freshness, deadline).await?);
-                    Local { value, dependencies: None }
+                    LocalAnswer { value, dependencies: None }
                 }
             };
             match value {
-                Ok(value) => return Ok(Local { value, dependencies }),
+                Ok(value) => return Ok(LocalAnswer { value, dependencies }),
                 Err(delegations) => Box::pin(self.delegations.recall_all(delegations, deadline)).await?,
             }
         }
@@ -167,7 +167,7 @@ impl Reader {
     }
 
     pub(crate) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
-        self.replica.going_on()?;
+        self.replica.check_running()?;
         Ok(self.kept_state(at).and_then(|state| answer(&state, query)))
     }
 
@@ -193,7 +193,7 @@ impl Reader {
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             ((answer, without_xattrs), dependencies)
         };
-        let Local { value, dependencies } = self.with_state(options, blockers, evaluate).await?;
+        let LocalAnswer { value, dependencies } = self.with_state(options, blockers, evaluate).await?;
         let (answer, without_xattrs) = value;
         Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
@@ -218,7 +218,7 @@ impl Reader {
         let empty = content_query(FileRange { length: 0, ..range });
         let blockers = |state: &State| state.blockers(&empty, options.holder);
         let take_state = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
-        let Local { value: state, dependencies } = self.with_state(options, blockers, take_state).await?;
+        let LocalAnswer { value: state, dependencies } = self.with_state(options, blockers, take_state).await?;
         let version = content(&state, &empty).map(|content| content.version);
 
         let read = self.read_from(state, &content_query(range), options.deadline).await?;

@@ -13,7 +13,7 @@ use keelfs::log::{Log, Options, StorageError, Threading};
 use keelfs::net::{self, Identity, NodeId, Rejection, Server};
 use keelfs::node::{Dispatch, expiry, members, snapshots};
 use keelfs::proxy::{Client, NodeStatus};
-use keelfs::raft::{Ending, Replica, Rewriting, Timing, Tuning};
+use keelfs::raft::{Replica, ReplicaFailure, Rewriting, Timing, Tuning};
 use keelfs::server;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -409,7 +409,7 @@ impl Node {
 
     fn process_start(&self, log: &Log) -> net::Start {
         let (instance, run) = (uuid::Uuid::from_u128(self.host.into()), self.incarnation);
-        net::Start { instance, incarnation: self.incarnation, run, log_end: log.reach() }
+        net::Start { instance, incarnation: self.incarnation, run, log_end: log.highest_index() }
     }
 
     /// Let the process run for one tick, then let the disk execute a batch if it is not busy. `true` if it did, so that
@@ -535,7 +535,7 @@ impl Start {
             }
         };
         let why = match why {
-            Ending::Diverged(why) => format!("{DIVERGED}{why}"),
+            ReplicaFailure::Diverged(why) => format!("{DIVERGED}{why}"),
             why => why.to_string(),
         };
         self.status.lock().failed.get_or_insert(why);

@@ -106,7 +106,7 @@ impl NodeMetrics {
         identity(writer, &status)?;
         let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
         writer.gauge(names::CRASHES, help, (self.crashes)())?;
-        compute(|| own_mount::write(writer, &state, self.replica.start_noted().log_end))?;
+        compute(|| own_mount::write(writer, &state, self.replica.node_start().log_end))?;
         raft(writer, &status, self)?;
         members(writer, &self.replica, &gauges)?;
         formats(writer, &state)?;

@@ -28,7 +28,7 @@ impl ReplicaFailure {
     /// Convert the failure to an error. A storage error keeps its type, so that callers can find it in the chain.
     pub fn into_error(self) -> anyhow::Error {
         match self {
-            ReplicaFailure::Storage(error) => error.again().into(),
+            ReplicaFailure::Storage(error) => error.duplicate().into(),
             other => anyhow::anyhow!("{other}"),
         }
     }
@@ -56,7 +56,7 @@ impl FirstFailure {
     /// Report the result if it is a storage error, and pass it on.
     pub fn report_storage_error<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if let Some(error) = result.as_ref().err().and_then(storage_error) {
-            self.report(ReplicaFailure::Storage(Arc::new(error.again())));
+            self.report(ReplicaFailure::Storage(Arc::new(error.duplicate())));
         }
         result
     }

@@ -83,7 +83,7 @@ pub struct AdmissionControl {
 impl AdmissionCheck for AdmissionControl {
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         let Some(published) = self.published.get() else { return Ok(()) };
-        published.state().fit(node, &node_start(start)).map_err(rejection)?;
+        published.state().check_start(node, &node_start(start)).map_err(rejection)?;
         self.check_log_end(node, start).map_err(rejection)
     }
 

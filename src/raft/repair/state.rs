@@ -124,7 +124,7 @@ pub async fn fetch_snapshot(
                     return Ok(());
                 }
                 // No copy helps. The full disk, not the damage, prevents the start.
-                Err(e) if is_full(&e) => return Err(storage_error(&e).unwrap_or(damage).again()),
+                Err(e) if is_full(&e) => return Err(storage_error(&e).unwrap_or(damage).duplicate()),
                 Err(e) => why = format!("node {node}: {e}"),
             }
         }

@@ -188,7 +188,7 @@ fn first_damage(log: &Log, end: u64) -> Option<StorageError> {
 
 /// A copy of the error `damage`, with the reason why it could not be repaired.
 pub fn unrepaired(damage: &StorageError, why: &str) -> StorageError {
-    let mut damage = damage.again();
+    let mut damage = damage.duplicate();
     if let StorageError::Damaged { what, .. } = &mut damage {
         *what += &format!("; no peer has an intact copy: {why}");
     }

@@ -85,7 +85,7 @@ pub fn open(log: &Log) -> io::Result<Option<(StoredMeta, SnapshotReader)>> {
     let reader = log.open_snapshot().map_err(io_error)?;
     log.check_coverage(purged, reader.as_ref().map(|reader| reader.last)).map_err(io_error)?;
     let Some(reader) = reader else { return Ok(None) };
-    Ok(Some((meta_of(&reader.what())?, reader)))
+    Ok(Some((meta_of(&reader.id())?, reader)))
 }
 
 /// Decode the metadata of a snapshot, and check that it names the same entry as the file.

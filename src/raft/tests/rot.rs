@@ -5,11 +5,11 @@ use crate::repair::scrub_progress::ScrubProgress;
 use keelfs_base::codec;
 use keelfs_fs::{Importer, Item};
 use keelfs_log::StorageError;
-use keelfs_log::disk::rot;
+use keelfs_log::disk::damage;
 
 impl Cluster {
     fn rot(&self, id: NodeId, bytes: &[u8]) {
-        rot::rot(self.log_of(id), bytes);
+        damage::damage_bytes(self.log_of(id), bytes);
     }
 
     fn log_of(&self, id: NodeId) -> &Path {
@@ -151,8 +151,8 @@ async fn damage_in_the_log_is_repaired_at_the_start() {
     for header in [false, true] {
         cluster.stop(2).await;
         match header {
-            false => cluster.rot(2, b"file-2"),                       // met by the replay
-            true => rot::damage_header(cluster.log_of(2), b"file-2"), // met by the opening
+            false => cluster.rot(2, b"file-2"),                          // met by the replay
+            true => damage::damage_header(cluster.log_of(2), b"file-2"), // met by the opening
         }
         cluster.boot(2).await;
         cluster.agree().await;
@@ -265,7 +265,7 @@ async fn a_scrub_finds_and_repairs_damage_in_unread_data() {
 
     cluster.rot(2, &kept[50_000..50_100]);
     cluster.rot(2, &last[..100]);
-    rot::damage_snapshot(cluster.log_of(2));
+    damage::damage_snapshot(cluster.log_of(2));
     // A scrub without repair changes nothing.
     for repair in [false, false, true] {
         let found = cluster.scrub(2, repair).await;
@@ -346,7 +346,7 @@ async fn a_damaged_snapshot_is_replaced_and_never_installed() {
 
     // Found at the start: the state comes from a peer.
     cluster.stop(2).await;
-    rot::damage_snapshot(cluster.log_of(2));
+    damage::damage_snapshot(cluster.log_of(2));
     cluster.boot(2).await;
     cluster.agree().await;
     cluster.own_body(2, written, &kept).await.unwrap();
@@ -356,7 +356,7 @@ async fn a_damaged_snapshot_is_replaced_and_never_installed() {
     // Found when an empty follower needs it: the leader replaces it.
     cluster.boot(1).await;
     cluster.lead(2).await;
-    rot::damage_snapshot(cluster.log_of(2));
+    damage::damage_snapshot(cluster.log_of(2));
     for file in std::fs::read_dir(cluster.nodes[2].directory.path()).unwrap() {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
@@ -411,7 +411,7 @@ async fn a_damaged_entry_that_no_other_log_has_is_purged() {
     }
     // A dead body, a command, and a body to which a file refers.
     cluster.rot(2, &noise(3, 9000)[..100]);
-    rot::damage_header(cluster.log_of(2), &noise(5, 9000)[..100]);
+    damage::damage_header(cluster.log_of(2), &noise(5, 9000)[..100]);
     cluster.rot(2, &noise(99, 9000)[..100]);
     let found = cluster.scrub(2, true).await;
     assert_eq!((found.damaged, found.mended), (3, 3), "{found:?}");

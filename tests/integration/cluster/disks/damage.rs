@@ -37,7 +37,7 @@ fn find_at(cluster: &Cluster, node: u64, bytes: &[u8], at: impl Fn(&[u8], usize)
     let files = fs::read_dir(log_of(cluster, node)).expect("a log").map(|entry| entry.expect("a file").path());
     for segment in files.filter(|path| path.extension().is_some_and(|extension| extension == "seg")) {
         let content = fs::read(&segment).expect("its content");
-        for found in keelfs::log::disk::rot::places(&content, bytes) {
+        for found in keelfs::log::disk::damage::occurrences(&content, bytes) {
             places.push(Place { segment: segment.clone(), offset: at(&content, found) as u64 });
         }
     }
