@@ -45,7 +45,3 @@ pub use compression::Compression;
 pub use reader::{Item, Reader};
 pub use types::{Content, FORMAT, ListedName, Member, MemberKind, SavedSchedule, Segment, Start};
 pub use writer::Writer;
-
-// Former names, which other modules still use.
-#[doc(hidden)]
-pub use MemberKind as Kind;

@@ -67,6 +67,6 @@ pub(crate) use calls::own_credentials;
 pub(crate) use connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment};
 pub(crate) use expiry::Expiring;
 pub(crate) use path::TreePath;
-pub(crate) use probe::{Chosen, ClusterProbe as Survey, choose_cluster, no_response};
+pub(crate) use probe::{Chosen, ClusterProbe, choose_cluster, no_response};
 pub(crate) use read::ATTEMPTS;
 pub(crate) use remove::remove_entry;

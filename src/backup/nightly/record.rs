@@ -113,6 +113,3 @@ pub fn machine_name(host: &str) -> String {
 fn attribute(machine: &str) -> Bytes {
     format!("{PREFIX}{machine}").into()
 }
-
-// Former names, which other modules still use.
-pub use NightlyRecord as Record;

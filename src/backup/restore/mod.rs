@@ -38,7 +38,7 @@ mod users;
 pub use databases::Databases;
 pub use effects::{Effect, EffectKind};
 pub use preview::Preview;
-pub use selection::{Selection, Selector as Survey};
+pub use selection::{Selection, Selector};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use steps::drop_expiry;
 pub use tasks::Failed;

@@ -1,7 +1,7 @@
 //! The arguments of `cluster`.
 
 use super::values::{MountAt, SignalName};
-use crate::machine::cluster::directory::Which;
+use crate::machine::cluster::directory::NodeSelection;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -76,7 +76,7 @@ pub struct StartArgs {
 pub struct KillArgs {
     /// Node ids, `leader`, or `all`
     #[arg(required = true, value_name = "NODE|leader|all")]
-    pub which: Vec<Which>,
+    pub which: Vec<NodeSelection>,
     /// Name or number of the signal
     #[arg(long, default_value = "KILL")]
     pub signal: SignalName,
@@ -88,7 +88,7 @@ pub struct KillArgs {
 pub struct RestartArgs {
     /// Node ids, `leader`, or `all`
     #[arg(required = true, value_name = "NODE|leader|all")]
-    pub which: Vec<Which>,
+    pub which: Vec<NodeSelection>,
     #[command(flatten)]
     pub at: DirArgs,
     /// How long to wait until the nodes are ready

@@ -18,7 +18,7 @@ use crate::cli::args::{ClusterCommand, KillArgs, RestartArgs};
 use crate::cli::find;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::machine::cluster::directory::{ClusterDir, NodeConfig, Which};
+use crate::machine::cluster::directory::{ClusterDir, NodeConfig, NodeSelection};
 use crate::machine::cluster::start::bring_up;
 use crate::machine::cluster::status::{report, server};
 use crate::machine::cluster::stop::end_nodes;
@@ -45,7 +45,7 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
 /// `keelfs cluster kill`
 fn kill(args: KillArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
-    let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
+    let leader = if args.which.contains(&NodeSelection::Leader) { leader(&report(&cluster)?) } else { None };
     let SignalName(signal) = args.signal;
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
@@ -73,7 +73,7 @@ fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalNam
 fn restart(args: RestartArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
-    let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
+    let leader = if args.which.contains(&NodeSelection::Leader) { leader(&report(&cluster)?) } else { None };
     let chosen = cluster.chosen(&args.which, leader)?;
     // Live mounts stay: they use the other nodes in the meantime.
     end_nodes(&cluster, &chosen, |line| output.print_text(line))?;

@@ -223,15 +223,15 @@ impl ClusterDir {
         Ok(())
     }
 
-    /// The selected nodes, in order and each once. `leader` stands for [`Which::Leader`].
-    pub fn chosen(&self, which: &[Which], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
+    /// The selected nodes, in order and each once. `leader` stands for [`NodeSelection::Leader`].
+    pub fn chosen(&self, which: &[NodeSelection], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
         let mut ids = Vec::new();
         for selection in which {
             match selection {
-                Which::All => ids.extend(self.nodes().map(|node| node.id)),
-                Which::Leader => ids.push(leader.ok_or_else(no_leader)?),
-                Which::Node(id) if self.config.nodes.iter().any(|node| node.id == *id) => ids.push(*id),
-                Which::Node(id) => return Err(ExitError::usage(self.no_such_node(*id))),
+                NodeSelection::All => ids.extend(self.nodes().map(|node| node.id)),
+                NodeSelection::Leader => ids.push(leader.ok_or_else(no_leader)?),
+                NodeSelection::Node(id) if self.config.nodes.iter().any(|node| node.id == *id) => ids.push(*id),
+                NodeSelection::Node(id) => return Err(ExitError::usage(self.no_such_node(*id))),
             }
         }
         Ok(self.config.nodes.iter().filter(|node| ids.contains(&node.id)).collect())
@@ -314,19 +314,21 @@ fn parse(text: &[u8]) -> Result<ClusterConfig, Unusable> {
 
 /// A selection of the nodes of a local cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum NodeSelection {
     Node(NodeId),
     Leader,
     All,
 }
 
-impl FromStr for Which {
+impl FromStr for NodeSelection {
     type Err = String;
-    fn from_str(text: &str) -> Result<Which, String> {
+    fn from_str(text: &str) -> Result<NodeSelection, String> {
         match text {
-            "leader" => Ok(Which::Leader),
-            "all" => Ok(Which::All),
-            number => number.parse().map(Which::Node).map_err(|_| "expected a node id, `leader` or `all`".into()),
+            "leader" => Ok(NodeSelection::Leader),
+            "all" => Ok(NodeSelection::All),
+            number => {
+                number.parse().map(NodeSelection::Node).map_err(|_| "expected a node id, `leader` or `all`".into())
+            }
         }
     }
 }
@@ -385,13 +387,16 @@ mod tests {
     fn each_selected_node_is_returned_once_and_unknown_ones_are_refused() {
         let tmp = tempfile::tempdir().unwrap();
         let cluster = some_cluster(tmp.path());
-        let ids = |which: &[Which], leader| {
+        let ids = |which: &[NodeSelection], leader| {
             cluster.chosen(which, leader).map(|nodes| nodes.iter().map(|n| n.id).collect::<Vec<_>>())
         };
-        assert_eq!(ids(&[Which::Node(3), Which::Leader, Which::Node(3)], Some(1)), Ok(vec![1, 3]));
-        assert_eq!(ids(&[Which::All], None), Ok(vec![1, 2, 3]));
-        assert!(ids(&[Which::Leader], None).unwrap_err().message.contains("no leader"));
-        assert!(ids(&[Which::Node(9)], None).unwrap_err().message.contains("its nodes are 1, 2, 3"));
+        assert_eq!(
+            ids(&[NodeSelection::Node(3), NodeSelection::Leader, NodeSelection::Node(3)], Some(1)),
+            Ok(vec![1, 3])
+        );
+        assert_eq!(ids(&[NodeSelection::All], None), Ok(vec![1, 2, 3]));
+        assert!(ids(&[NodeSelection::Leader], None).unwrap_err().message.contains("no leader"));
+        assert!(ids(&[NodeSelection::Node(9)], None).unwrap_err().message.contains("its nodes are 1, 2, 3"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The metrics of the nightly backups, from their records in the tree.
 
 use super::text::Writer;
-use crate::backup::nightly::record::{Record, Records};
+use crate::backup::nightly::record::{NightlyRecord, Records};
 use crate::fs::{Answer, Ino, Query, State};
 use crate::monitor::names::{self, label};
 use std::fmt::Result;
@@ -12,7 +12,7 @@ pub fn write(writer: &mut Writer, state: &State) -> Result {
         Ok(Answer::Details(root)) => Records::parse(&root.xattrs),
         _ => Records::parse(&[]),
     };
-    let mut gauges = |name, help, value: &dyn Fn(&Record) -> u64| {
+    let mut gauges = |name, help, value: &dyn Fn(&NightlyRecord) -> u64| {
         writer.gauges(name, help, label::MACHINE, records.0.iter().map(|(machine, record)| (machine, value(record))))
     };
     let help = "1 if the last nightly backup of the machine has failed";

@@ -9,7 +9,7 @@
 use super::report::{report, report_to};
 use super::settings::{self, LastRun};
 use crate::archive::Compression;
-use crate::backup::nightly::record::{Record, Records};
+use crate::backup::nightly::record::{NightlyRecord, Records};
 use crate::backup::nightly::{Plan, Pruning, Subject, check_cluster, check_intact};
 use crate::backup::series::{Archive, Series, remove, start_of};
 use crate::backup::verify;
@@ -114,7 +114,7 @@ impl LockedRun<'_> {
         }
         let new = if args.full { self.save(&series, None).await? } else { self.save_next(&series, cluster).await? };
         last_run.archive = Some(new.path.clone());
-        let note_own = |record: &mut Record| {
+        let note_own = |record: &mut NightlyRecord| {
             note_success(record, &new);
             record.made = Some(new.name());
         };
@@ -222,7 +222,7 @@ impl LockedRun<'_> {
     }
 }
 
-fn note_success(record: &mut Record, newest: &Archive) {
+fn note_success(record: &mut NightlyRecord, newest: &Archive) {
     record.newest = Some(newest.time);
     record.has_failed = false;
 }

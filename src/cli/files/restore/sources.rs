@@ -2,8 +2,8 @@
 //!
 //! A thread reads each archive, and sends its items over a channel, so that a slow or silent pipe delays nothing else.
 
-use crate::archive::{Item, Kind, Member, Reader, Start};
-use crate::backup::restore::{Selection, Survey, drop_expiry};
+use crate::archive::{Item, Member, MemberKind, Reader, Start};
+use crate::backup::restore::{Selection, Selector, drop_expiry};
 use crate::backup::series;
 use crate::cli::args::RestoreArgs;
 use crate::cli::files::input::Input;
@@ -81,7 +81,7 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
 /// For `--only`: read the archives to their end, to learn which members belong to `directory`. Returns the archives,
 /// opened again, and restricted to those members.
 pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResult<Vec<OpenArchive>> {
-    let mut survey = Survey::default();
+    let mut selector = Selector::default();
     let mut progress = Progress::new();
     let mut again = Vec::new();
     for (archive, source) in sources.into_iter().enumerate() {
@@ -97,7 +97,7 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
             bytes += data_bytes(&item);
             if let Item::Member(member, _) = item {
                 members += 1;
-                survey.add(archive, members, member).map_err(|failed| failed.in_archive(&reopened.name))?;
+                selector.add(archive, members, member).map_err(|failed| failed.in_archive(&reopened.name))?;
             }
             progress.count("reading", members, bytes);
         }
@@ -105,7 +105,7 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
     }
 
     let without_first_slash = &directory.as_bytes()[1..];
-    let Some(selections) = survey.select(without_first_slash, again.len()) else {
+    let Some(selections) = selector.select(without_first_slash, again.len()) else {
         return Err(no_directory(&again[again.len() - 1], directory).into());
     };
     let selected = |(source, selection)| OpenArchive { selection: Some(selection), ..source };
@@ -197,7 +197,7 @@ impl Items {
             member.uid = user.uid;
             member.gid = user.gid;
         }
-        if matches!(member.kind, Kind::Symlink { .. }) {
+        if matches!(member.kind, MemberKind::Symlink { .. }) {
             member.mode = 0o777;
             member.xattrs.retain(|(name, _)| AclKind::named(name).is_none());
         }

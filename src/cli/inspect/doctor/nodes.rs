@@ -1,7 +1,7 @@
 //! The checks of the connections to the nodes that the user has named, and the problems of their cluster.
 
 use super::finding::{Check, Finding};
-use crate::client::Survey;
+use crate::client::ClusterProbe;
 use crate::machine::remote::Remote;
 use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Overview, Problem, Severity};
 use crate::net::{NodeId, NodeList, is_revocation};
@@ -100,11 +100,11 @@ fn unreachable(probe: &Probe, members: &[&NodeReport]) -> Option<Finding> {
 
 /// The finding if the nodes that respond belong to several clusters.
 fn mixed_clusters(probes: &[Probe]) -> Option<Finding> {
-    let mut survey = Survey::default();
+    let mut by_cluster = ClusterProbe::default();
     for (probe, status) in responding(probes) {
-        survey.clusters.entry(status.cluster).or_default().push(probe.address);
+        by_cluster.clusters.entry(status.cluster).or_default().push(probe.address);
     }
-    let found = match survey.choose() {
+    let found = match by_cluster.choose() {
         Err(error) => error.to_string(),
         Ok(Some((_, Some(warning)))) => warning,
         Ok(_) => return None,

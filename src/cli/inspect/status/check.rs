@@ -13,7 +13,7 @@ use crate::machine::cluster::status::overview_with_mounts;
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::process::within;
-use crate::monitor::health::{Member, Overview, Problem, State};
+use crate::monitor::health::{ClusterHealth, Member, Overview, Problem};
 use serde::Serialize;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The result of one check of the cluster.
 #[derive(Serialize)]
 struct Verdict {
-    state: State,
+    state: ClusterHealth,
     summary: String,
     problems: Vec<Problem>,
     /// The text of each problem, in the order of `problems`.
@@ -51,7 +51,7 @@ impl Verdict {
 
         let is_ready = |Member { unready, report, .. }: &Member| !unready && report.mount_failure.is_none();
         let has_all_metrics = overview.problems.iter().all(|problem| problem.name != "no-metrics");
-        let is_available = overview.state != State::Unavailable;
+        let is_available = overview.state != ClusterHealth::Unavailable;
         Ok(Verdict {
             are_all_ready: has_all_metrics && is_available && overview.nodes.iter().all(is_ready),
             items: overview.problems.iter().map(|problem| item(&overview, problem)).collect(),
@@ -64,7 +64,7 @@ impl Verdict {
     fn without_answer(why: ExitError) -> Verdict {
         let problem = Problem::critical("no-answer", why.message, "run `keelfs doctor` on this machine and on a node");
         Verdict {
-            state: State::Unavailable,
+            state: ClusterHealth::Unavailable,
             summary: "unavailable; no answer from the cluster".into(),
             items: vec![ProblemText { what: problem.what.replace('\n', "; "), advice: problem.advice.clone() }],
             problems: vec![problem],
@@ -95,16 +95,16 @@ fn item(overview: &Overview, problem: &Problem) -> ProblemText {
 /// anything worse. The errors have no message if the verdict is printed.
 pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     match report(args, output).await {
-        Ok(State::Healthy) => Ok(()),
-        Ok(State::Attention) => Err(ExitError::new(Exit::Failed, "")),
-        Ok(State::Unavailable) => Err(ExitError::new(Exit::Usage, "")),
+        Ok(ClusterHealth::Healthy) => Ok(()),
+        Ok(ClusterHealth::Attention) => Err(ExitError::new(Exit::Failed, "")),
+        Ok(ClusterHealth::Unavailable) => Err(ExitError::new(Exit::Usage, "")),
         Err(why) => Err(ExitError::new(Exit::Usage, why.message)),
     }
 }
 
 /// Checks the cluster, and prints the verdict unless `--news` suppresses it. Returns the state that was printed last,
 /// by this check or an earlier one.
-async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<State> {
+async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<ClusterHealth> {
     let begun = Instant::now();
     let verdict = Verdict::of(&remote).await.unwrap_or_else(Verdict::without_answer);
     let Some(file) = news else {

@@ -9,7 +9,7 @@
 //! needs attention; the next failure of a node stops the cluster; 91G free; format 17
 //! ```
 
-use crate::monitor::health::State;
+use crate::monitor::health::ClusterHealth;
 use crate::text::printable;
 
 /// The longest message of `--news`. The push service ntfy turns a message of more than 4,096 bytes into an attachment,
@@ -40,13 +40,13 @@ impl ProblemText {
 }
 
 /// The message with all items in full.
-pub fn complete(state: State, summary: &str, items: &[&ProblemText]) -> String {
+pub fn complete(state: ClusterHealth, summary: &str, items: &[&ProblemText]) -> String {
     let lines = items.iter().map(|item| item.line()).collect();
     compose(state, escaped(summary), lines)
 }
 
 /// The message in at most [`NEWS_BYTES_MAX`] bytes, with as many of the first items as fit.
-pub fn short(state: State, summary: &str, items: &[&ProblemText]) -> String {
+pub fn short(state: ClusterHealth, summary: &str, items: &[&ProblemText]) -> String {
     // Space for the verdict, and for the line that counts the other items.
     const FRAME_BYTES: usize = 100;
     let summary = cut(escaped(summary));
@@ -64,12 +64,12 @@ pub fn short(state: State, summary: &str, items: &[&ProblemText]) -> String {
     compose(state, summary, lines)
 }
 
-fn compose(state: State, summary: String, lines: Vec<String>) -> String {
+fn compose(state: ClusterHealth, summary: String, lines: Vec<String>) -> String {
     let problems = lines.join("\n");
     match state {
         _ if lines.is_empty() => summary,
-        State::Healthy => format!("{summary}\n{problems}"),
-        State::Attention | State::Unavailable => format!("{}; {problems}\n{summary}", state.verdict()),
+        ClusterHealth::Healthy => format!("{summary}\n{problems}"),
+        ClusterHealth::Attention | ClusterHealth::Unavailable => format!("{}; {problems}\n{summary}", state.verdict()),
     }
 }
 
@@ -98,11 +98,11 @@ mod tests {
     fn a_message_begins_with_the_verdict_and_a_problem_and_names_stay_text() {
         let items = [&item("/a|b\n is lost", "restore it"), &item("no spare", "wait")];
         assert_eq!(
-            complete(State::Attention, "needs attention; 1G free", &items),
+            complete(ClusterHealth::Attention, "needs attention; 1G free", &items),
             "needs attention; /a\\x7cb\\n is lost; restore it\nno spare; wait\nneeds attention; 1G free"
         );
-        assert_eq!(complete(State::Healthy, "healthy; a|b", &items[1..]), "healthy; a\\x7cb\nno spare; wait");
-        assert_eq!(complete(State::Healthy, "healthy", &[]), "healthy");
+        assert_eq!(complete(ClusterHealth::Healthy, "healthy; a|b", &items[1..]), "healthy; a\\x7cb\nno spare; wait");
+        assert_eq!(complete(ClusterHealth::Healthy, "healthy", &[]), "healthy");
     }
 
     #[test]
@@ -112,7 +112,7 @@ mod tests {
             let first = item(&format!("first {long}"), &format!("run `{long}`"));
             let other = item(&long, "wait");
             let items: Vec<&ProblemText> = [&first].into_iter().chain([&other; 1000]).collect();
-            let message = short(State::Attention, &long, &items);
+            let message = short(ClusterHealth::Attention, &long, &items);
             assert!(message.len() <= NEWS_BYTES_MAX, "{length}: {}", message.len());
             assert!(message.starts_with("needs attention; first é") && message.contains(" more: see"), "{message}");
             assert!(message.matches('`').count().is_multiple_of(2), "a command is cut: {message}");

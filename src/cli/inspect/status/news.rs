@@ -5,7 +5,7 @@
 //! another. Checks are counted instead of minutes, because a wrong clock must not silence them.
 
 use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::monitor::health::{Problem, Severity, State};
+use crate::monitor::health::{ClusterHealth, Problem, Severity};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Default, Serialize, Deserialize)]
 pub struct CheckHistory {
     /// The verdict of the last message.
-    pub state: State,
+    pub state: ClusterHealth,
     /// The problems of the last message, each by its [key](keys).
     told: BTreeSet<String>,
     /// For how many checks each problem has been new, or gone.
@@ -63,7 +63,7 @@ impl CheckHistory {
 
     /// Count one check. Returns whether its result must be told: a problem has been new or gone for `checks_min`
     /// checks, or a reminder is due.
-    pub fn observe(&mut self, state: State, problems: &[Problem], checks_min: u32) -> bool {
+    pub fn observe(&mut self, state: ClusterHealth, problems: &[Problem], checks_min: u32) -> bool {
         let present: BTreeSet<String> = keys(problems).into_iter().flatten().collect();
         self.take_back_counts(&present);
         for key in present.symmetric_difference(&self.told) {
@@ -134,7 +134,7 @@ mod tests {
         let down =
             |node: char| if node == 'c' { Some(fault("cut", 1)) } else { Some(fault("down", node.to_digit(10)?)) };
         let mut has_news =
-            |nodes: &str| history.observe(State::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
+            |nodes: &str| history.observe(ClusterHealth::Attention, &Vec::from_iter(nodes.chars().filter_map(down)), 4);
         checks.split(' ').zip(1..).filter(|(nodes, _)| has_news(nodes)).map(|(_, number)| number).collect()
     }
 
@@ -142,8 +142,8 @@ mod tests {
     fn the_problem_that_causes_a_message_comes_first() {
         let [old, passing, new] = ["old", "passing", "new"].map(|name| Problem::warning(name, "", ""));
         let mut history = CheckHistory::default();
-        assert!(history.observe(State::Attention, std::slice::from_ref(&old), 1));
-        assert!(!history.observe(State::Attention, &[old.clone(), new.clone()], 2));
+        assert!(history.observe(ClusterHealth::Attention, std::slice::from_ref(&old), 1));
+        assert!(!history.observe(ClusterHealth::Attention, &[old.clone(), new.clone()], 2));
         assert_eq!(history.newest_first(&[old, passing, new, Problem::notice("notice", "", "")]), [2, 1, 0, 3]);
     }
 

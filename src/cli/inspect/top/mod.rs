@@ -13,7 +13,7 @@ use crate::cli::output::{Output, columns, duration, for_stdout};
 use crate::machine::console::raw;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::monitor::health::clients::{ClientReport, PathReport};
-use crate::monitor::health::{Member, Overview, Rate, State, Watch};
+use crate::monitor::health::{ClusterHealth, Member, Overview, Rate, Watch};
 use crate::node::signals::Signals;
 use crate::text::size;
 use screen::{Colour, Screen, ScreenLine};
@@ -106,9 +106,9 @@ async fn show(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
 
 fn report(overview: &Overview) -> Vec<ScreenLine> {
     let colour = match overview.state {
-        State::Healthy => Colour::Good,
-        State::Attention => Colour::Warning,
-        State::Unavailable => Colour::Bad,
+        ClusterHealth::Healthy => Colour::Good,
+        ClusterHealth::Attention => Colour::Warning,
+        ClusterHealth::Unavailable => Colour::Bad,
     };
     let mut lines = vec![
         ScreenLine { text: overview.summary.clone(), colour },
