@@ -108,7 +108,8 @@ struct Prefetched {
 /// members and of the bytes so far.
 pub async fn save(
     source: &Source,
-    (top, since): (&TreePath, Option<LogIndex>),
+    top: &TreePath,
+    since: Option<LogIndex>,
     writer: &mut Writer<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Omitted, Error> {

@@ -84,7 +84,7 @@ impl Snapshot {
         let from = parse_path(path.as_ref())?;
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
-        let restore = Box::pin(self.prepare_restore((&from, &to), existing, &METHODS)).await?;
+        let restore = Box::pin(self.prepare_restore(&from, &to, existing, &METHODS)).await?;
         if existing == Existing::Replace && !options.force {
             let databases = Box::pin(Databases::at(&restore.live, &to)).await?;
             databases.check(&to, "RestoreOptions::force")?;
@@ -98,7 +98,8 @@ impl Snapshot {
     /// Check whether the path `from` of this snapshot can be restored to `to`, and list its names.
     pub(crate) async fn prepare_restore(
         &self,
-        (from, to): (&TreePath, &TreePath),
+        from: &TreePath,
+        to: &TreePath,
         existing: Existing,
         options: &OptionNames,
     ) -> Result<Restore> {

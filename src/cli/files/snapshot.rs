@@ -214,7 +214,7 @@ async fn restore(
     let is_link = source_kind == Some(FileKind::Symlink);
 
     // Prepare the restore, and collect all that will be reported about it.
-    let restore = snapshot.prepare_restore((from, to), Existing::of(args.replace, args.missing), &FLAGS).await?;
+    let restore = snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), &FLAGS).await?;
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);
     if is_link {

@@ -35,7 +35,7 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
             };
             check_new_address(&remote, &node_address, None).await?;
             let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };
-            new_node(&remote, (&local.data, new.name), &node_address, role, &format!("join as {node_address}")).await?
+            new_node(&remote, &local.data, new.name, &node_address, role, &format!("join as {node_address}")).await?
         }
     };
     show_new_node(&remote, &local, id, output, outlook).await

@@ -263,7 +263,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
         None
     };
     let role = NewRole { becomes: TargetRole::Instead(old), kind };
-    let id = new_node(&remote, (&local.data, args.name), &node_address, role, &what).await?;
+    let id = new_node(&remote, &local.data, args.name, &node_address, role, &what).await?;
     show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
 }
 

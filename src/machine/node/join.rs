@@ -38,7 +38,8 @@ pub struct NewRole {
 /// Add a member with the label `name`, and initialise the data directory `data` for it. `what` is for errors.
 pub async fn new_node(
     remote: &Remote,
-    (data, name): (&Path, Option<String>),
+    data: &Path,
+    name: Option<String>,
     node_address: &NodeAddress,
     role: NewRole,
     what: &str,

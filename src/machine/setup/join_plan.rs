@@ -100,7 +100,7 @@ impl JoinPlan {
                 }
                 let role = NewRole { becomes: replaces.map_or(TargetRole::Voter, TargetRole::Instead), kind };
                 let what = format!("join as {address}");
-                let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, role, &what).await?;
+                let node = new_node(remote, &machine.data, machine.name_of_keys(), &address, role, &what).await?;
                 if let Some(old) = replaces {
                     warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
                 }

@@ -54,7 +54,7 @@ impl BackupJob<'_> {
 
         let mut progress = Progress::new();
         let show = &mut |members, bytes| progress.count("saving", members, bytes);
-        let saved = save::save(source, (self.path, start.since.map(LogIndex)), &mut writer, show).await;
+        let saved = save::save(source, self.path, start.since.map(LogIndex), &mut writer, show).await;
         let omitted = saved.map_err(|error| self.save_error(error, &start))?;
 
         let members = writer.members;
