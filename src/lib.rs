@@ -47,6 +47,6 @@ pub use {
 
 mod released;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {bugs as seeded, raft::pauses, released::volume, telemetry::repeated, telemetry::timings};

@@ -169,6 +169,6 @@ pub const fn is_enabled(_: Bug) -> bool {
     false
 }
 
-/// The released name.
+/// An earlier name, kept for programs that use the library.
 #[doc(hidden)]
 pub use is_enabled as planted;

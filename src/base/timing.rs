@@ -225,6 +225,6 @@ pub const FULL_RECLAIM_TIME: Duration = Duration::from_secs(40);
 
 const _: () = assert!(ns(FULL_RAFT_SNAPSHOT_INTERVAL) < ns(FULL_RECLAIM_TIME));
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {IDLE_RENEWAL_INTERVAL as REST_RENEWAL_INTERVAL, IDLE_SILENCE_MAX as REST_TIME_MAX};

@@ -70,7 +70,7 @@ pub use state::export::{Importer, Item};
 pub use state::locks::Locks;
 pub use state::touched::Object;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use fragmentation as wear;
 #[doc(hidden)]

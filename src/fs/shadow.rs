@@ -380,7 +380,7 @@ fn names_in(command: &Command) -> impl Iterator<Item = (Ino, &Name)> {
     })
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl State {
     #[doc(hidden)]
     pub fn receipt(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {

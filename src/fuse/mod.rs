@@ -75,6 +75,6 @@ pub use respond::log_of_killed_caller;
 pub use running::Mount;
 pub use start::{Unserved, mount};
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use fencing::queue_marker::ForeignMarker as ForeignNote;

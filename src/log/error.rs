@@ -51,7 +51,7 @@ impl StorageError {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl StorageError {
     #[doc(hidden)]
     pub fn again(&self) -> StorageError {

@@ -83,7 +83,7 @@ pub use segment::ReadAhead;
 pub use snapshots::file::{SnapshotId, SnapshotReader, StagedSnapshot};
 pub use space::FreeSpace;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {FreeSpace as Room, disk::read_only as untouched};
 
@@ -422,7 +422,7 @@ impl Log {
         self.shared.free_space_after(freed_bytes)
     }
 
-    /// The released name.
+    /// An earlier name, kept for programs that use the library.
     #[doc(hidden)]
     pub fn room(&self) -> FreeSpace {
         self.free_space()

@@ -73,7 +73,7 @@ fn checksum(length: [u8; 4], content: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&length), content).to_le_bytes()
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl Log {
     #[doc(hidden)]
     pub fn note(&self) -> Option<Bytes> {

@@ -47,7 +47,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// The released name.
+    /// An earlier name, kept for programs that use the library.
     #[doc(hidden)]
     #[allow(non_upper_case_globals)]
     pub const Pulse: Purpose = Purpose::Control;

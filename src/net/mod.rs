@@ -66,7 +66,7 @@ pub use server::{Handler, Server};
 pub use tls_error::{DateError, depends_on_clock, has_expired, is_revocation};
 pub use wire::{Dialer, Listener, Wire, dial_through, listen};
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {AdmissionCheck as Judge, Rejection as Expulsion};
 

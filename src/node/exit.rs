@@ -29,7 +29,7 @@ pub enum Exit {
     Setup = 78,
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl Exit {
     #[doc(hidden)]
     #[expect(non_upper_case_globals)]

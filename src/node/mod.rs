@@ -359,7 +359,7 @@ impl Node {
         proxy
     }
 
-    /// A released name.
+    /// An earlier name, kept for programs that use the library.
     #[doc(hidden)]
     pub fn volume(&mut self, purpose: &str) -> Proxy {
         self.proxy(purpose)

@@ -192,6 +192,6 @@ pub fn lost(error: &NetError) -> TryError {
     if error.may_have_arrived() { TryError::Unknown } else { Unavailable::Unreachable.into() }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {ConnectionKind as Lane, Destination as To};

@@ -23,7 +23,7 @@ pub struct Executed {
     pub uncertain: bool,
 }
 
-// Released names. A response translates itself when it is encoded and decoded.
+// Earlier names, kept for programs that use the library. A response translates itself when it is encoded and decoded.
 #[doc(hidden)]
 impl Executed {
     pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {

@@ -85,7 +85,7 @@ impl Client {
         Proxy::new(self, label)
     }
 
-    /// A released name.
+    /// An earlier name, kept for programs that use the library.
     #[doc(hidden)]
     pub fn volume(&self, label: &str) -> Proxy {
         self.proxy(label)
@@ -563,7 +563,7 @@ impl Proxy {
     }
 }
 
-/// Released names.
+/// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 impl Proxy {
     pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
@@ -575,7 +575,7 @@ impl Proxy {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use CacheGuard as Held;
 

@@ -70,7 +70,7 @@ pub use replica::rewriter::Rewriting;
 pub use storage::entries::supply;
 pub use stored::StoredTree;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {
     LeaseCounts as LeaseHolders, LocalAnswer as Local, LogEnd as Remains, ReplicaFailure as Ending,

@@ -34,6 +34,6 @@ pub use dispatch::Dispatch;
 pub use requests::{Server, Traffic};
 pub use scoped::ScopedServer;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use ScopedServer as Limited;

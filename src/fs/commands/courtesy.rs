@@ -102,7 +102,7 @@ impl State {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl State {
     #[doc(hidden)]
     pub fn allows_rest(&self) -> bool {

@@ -155,7 +155,7 @@ impl State {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl State {
     #[doc(hidden)]
     pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {

@@ -51,7 +51,7 @@ impl RewritePolicy<'_> {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl RewritePolicy<'_> {
     #[doc(hidden)]
     pub fn relief(&self, last: LogIndex, budget: u64) -> Vec<Rewrite> {

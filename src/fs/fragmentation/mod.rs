@@ -21,6 +21,6 @@ mod tracker;
 pub use policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 pub use tracker::FragmentationTracker;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {FragmentationTracker as Survey, FragmentedWindow as Worn, RewritePolicy as Judge, SpareCapacity as Room};

@@ -234,7 +234,7 @@ fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
     copied_entries.saturating_mul(ITEM_BYTES / 2).saturating_add(old.target_bytes() as u64)
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl State {
     #[doc(hidden)]
     pub fn judge(&self, command: &mut SnapshotCommand, are_disks_full: bool) {

@@ -16,7 +16,7 @@ pub mod lock;
 pub mod read_only;
 pub mod simulated;
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use damage as rot;
 

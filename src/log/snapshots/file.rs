@@ -447,7 +447,7 @@ impl SnapshotInput {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl StagedSnapshot {
     #[doc(hidden)]
     pub fn what(&self) -> &SnapshotId {
@@ -460,7 +460,7 @@ impl StagedSnapshot {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl SnapshotReader {
     #[doc(hidden)]
     pub fn what(&self) -> SnapshotId {

@@ -171,7 +171,7 @@ impl Log {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 impl Log {
     #[doc(hidden)]
     pub fn reach(&self) -> u64 {

@@ -68,6 +68,6 @@ pub use watch::{Member, Overview, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};
 pub use work::{Rate, Rates};
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use ClusterHealth as State;

@@ -145,7 +145,7 @@ impl Watch {
         Watch { shows_paths, ..self }
     }
 
-    /// The released name.
+    /// An earlier name, kept for programs that use the library.
     #[doc(hidden)]
     pub async fn look(&mut self) -> Option<Overview> {
         self.sample().await

@@ -37,7 +37,7 @@ pub use certificate::{Limit, Role, Serial};
 pub use files::KeysError;
 pub use ledger::{BadEntry, Entry, Invited, Ledger, LedgerPart};
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 pub use {LedgerPart as Scope, issue_scoped as issue_limited};
 

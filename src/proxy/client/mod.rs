@@ -573,7 +573,7 @@ impl Client {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 impl Client {
     pub fn is_limited(&self) -> bool {

@@ -491,7 +491,7 @@ pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 impl Replica {
     pub fn going_on(&self) -> Result<(), TryError> {

@@ -109,7 +109,7 @@ impl Replica {
     }
 }
 
-// Released names.
+// Earlier names, kept for programs that use the library.
 #[doc(hidden)]
 impl Replica {
     pub fn rewrite_worn_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
