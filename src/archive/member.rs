@@ -8,7 +8,8 @@
 //! size.
 
 use super::acl::AclParser;
-use super::header::{self, Field, Header, flag};
+use super::flag;
+use super::header::{self, Field, Header};
 use super::record::{self, PaxRecord, number, parse_time};
 use super::types::{Content, DAMAGED, ListedName, Member, MemberKind, PIECES, Result, Segment, XATTR};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};

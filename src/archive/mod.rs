@@ -22,7 +22,8 @@
 //! | file | contents |
 //! |---|---|
 //! | `types` | what an archive contains |
-//! | `header`, `record`, `acl`, `compression` | a header block, the records of extended headers, access lists as text, compressed files |
+//! | `header`, `flag` | a header block, and the values of its type flag |
+//! | `record`, `acl`, `compression` | the records of extended headers, access lists as text, compressed files |
 //! | `writer` | writes a backup |
 //! | `member`, `error`, `reader` | the meaning of the headers of one member; why reading fails; reads and verifies a whole archive |
 //!
@@ -32,6 +33,7 @@
 mod acl;
 mod compression;
 mod error;
+mod flag;
 mod header;
 mod member;
 mod reader;

@@ -12,7 +12,8 @@
 use super::acl::AclParser;
 use super::compression;
 use super::error::ReadError::{self, Truncated};
-use super::header::{self, BLOCK_BYTES, Header, before_nul, flag};
+use super::flag;
+use super::header::{self, BLOCK_BYTES, Header, before_nul};
 use super::member::{Headers, SparseMap};
 use super::record::{self, PaxRecord, number};
 use super::types::{DAMAGED, END, End, FORMAT, Member, MemberKind, START, Segment, Start};

@@ -5,7 +5,8 @@
 //! holes always need records. GNU tar and bsdtar must be able to extract the result.
 
 use super::acl;
-use super::header::{self, BLOCK_BYTES, Field, Header, flag};
+use super::flag;
+use super::header::{self, BLOCK_BYTES, Field, Header};
 use super::record::{self, PaxRecord};
 use super::types::{Content, END, End, ListedName, Member, MemberKind, PIECES, START, Segment, Start, XATTR};
 use keelfs_fs::AclKind;

@@ -10,7 +10,7 @@
 //! | `access` | who may use it |
 //! | `notice` | how a machine announces its shutdown |
 //! | `silence` | which clients are dead, or hang |
-//! | `names` | the names of the metrics that `health` reads |
+//! | `names`, `label` | the names and labels of the metrics that `health` reads |
 //! | `metrics` | the metrics, for Prometheus |
 //! | `health` | the state of all nodes, and what it means |
 //! | `page` | the status page |
@@ -19,6 +19,7 @@
 
 mod access;
 pub mod health;
+mod label;
 pub mod metrics;
 mod names;
 pub(crate) mod notice;

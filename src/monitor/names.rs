@@ -1,4 +1,4 @@
-//! The names of the metrics and labels that keelfs reads itself.
+//! The names of the metrics that keelfs reads itself.
 //!
 //! A node's status has a fixed form, which all releases decode. So `health` learns every newer fact from the node's
 //! metrics, as text. A misspelt name would not fail there: the fact would only seem unknown, as with a node of an earlier
@@ -67,12 +67,3 @@ pub const TREE_SNAPSHOT_SCHEDULE_FAILING: &str = "keelfs_tree_snapshot_schedule_
 pub const BACKUP_FAILED: &str = "keelfs_backup_failed";
 pub const BACKUP_OVERDUE: &str = "keelfs_backup_overdue";
 pub const BACKUP_TIMESTAMP_SECONDS: &str = "keelfs_backup_timestamp_seconds";
-
-pub mod label {
-    pub const FULL: &str = "full";
-    pub const MACHINE: &str = "machine";
-    pub const MEMBER: &str = "member";
-    pub const NAME: &str = "name";
-    pub const REASON: &str = "reason";
-    pub const TYPE: &str = "type";
-}

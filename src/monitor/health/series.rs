@@ -9,7 +9,7 @@
 //!
 //! A node of an earlier release lacks the newer series, so every value may be missing.
 
-use crate::monitor::names::label;
+use crate::monitor::label;
 use crate::net::NodeId;
 
 /// The value of the series with this name and these labels.

@@ -3,7 +3,7 @@
 use super::problem::{NOTICE_TIME, Problem};
 use super::series::{labelled, number};
 use crate::limits::BODY_BYTES_MAX;
-use crate::monitor::names::{self, label};
+use crate::monitor::{label, names};
 use crate::text::size;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 //! What mounts answer from their own memory is not counted: no node hears of it.
 
 use super::series::{value, with_label};
-use crate::monitor::names::{self, label};
+use crate::monitor::{label, names};
 use serde::Serialize;
 use std::ops::AddAssign;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::text::Writer;
 use crate::backup::nightly::record::{NightlyRecord, Records};
 use crate::fs::{Answer, Ino, Query, State};
-use crate::monitor::names::{self, label};
+use crate::monitor::{label, names};
 use std::fmt::Result;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -2,7 +2,7 @@
 
 use super::text::Writer;
 use crate::fs::{ClusterTime, Ino, LogIndex, Schedule, Shortage, SnapshotEntry, SnapshotSize};
-use crate::monitor::names::{self, label};
+use crate::monitor::{label, names};
 use crate::raft::{Replica, compute};
 use crate::text::unicode;
 use parking_lot::Mutex;

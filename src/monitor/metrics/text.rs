@@ -1,6 +1,6 @@
 //! Writes metrics in the text format of Prometheus.
 
-use crate::monitor::names::label;
+use crate::monitor::label;
 use crate::telemetry::timings::Histogram;
 use crate::text::printable;
 use prometheus_client::collector::Collector;

@@ -1,7 +1,7 @@
 //! The metrics of what a node does in the background.
 
 use super::text::Writer;
-use crate::monitor::names::{self, label};
+use crate::monitor::{label, names};
 use crate::raft::{CatchUp, Replica};
 use std::fmt::Result;
 
