@@ -184,6 +184,9 @@ fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration)
         if let Some(address) = node.cs733 {
             ports::check_free(address, "another --cs733-base-port in a new cluster")?;
         }
+        if let Some(address) = node.metrics {
+            ports::check_free(address, "another --metrics-base-port in a new cluster")?;
+        }
     }
 
     let deadline = Instant::now() + timeout;

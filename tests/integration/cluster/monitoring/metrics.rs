@@ -255,3 +255,18 @@ impl Prometheus {
         wait_for("an alert about the next failure", || self.query("ALERTS{alertname=\"KeelfsNoFailureTolerated\"}"));
     }
 }
+
+#[test]
+fn a_restart_names_the_process_that_has_taken_a_port_for_metrics() {
+    let base = free_ports();
+    let cluster = Cluster::start_with(1, [], &["--metrics-base-port", &base.to_string()]);
+    cluster.kill(&[1]);
+    let address = format!("127.0.0.1:{}", base + 1);
+    let _taken = wait_for("the free port", || std::net::TcpListener::bind(&address).ok());
+
+    let restart = cluster.command(["restart", "1"].map(Into::into));
+    let holder = format!("(pid {})", std::process::id());
+    assert!(!restart.succeeded());
+    assert!(restart.stderr.contains(&format!("{address} is taken")), "{}", restart.stderr);
+    assert!(restart.stderr.contains(&holder), "{}", restart.stderr);
+}
