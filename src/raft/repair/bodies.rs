@@ -305,17 +305,9 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
 /// Repair a body, unless it is being repaired, or could not be repaired recently. `recent` maps the indexes of such
 /// bodies to the time until which they are not tried again. `damage` is for the log message.
 pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, index: LogIndex, damage: &str) {
-    {
-        let mut recent = recent.lock();
-        let now = Instant::now();
-        recent.retain(|_, until| *until > now);
-        if recent.len() >= REPAIRING_MAX {
-            return;
-        }
-        let earlier_attempt = recent.insert(index.0, now + REPAIR_AGAIN_AFTER);
-        if earlier_attempt.is_some() {
-            return;
-        }
+    let may_begin = begin_attempt(&mut recent.lock(), index, Instant::now());
+    if !may_begin {
+        return;
     }
     match fetch_body(parts, index).await {
         Ok(()) => {
@@ -328,10 +320,33 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
     }
 }
 
+/// Returns whether a repair of this body may begin now. If so, no further one may begin for [`REPAIR_AGAIN_AFTER`].
+fn begin_attempt(recent: &mut BTreeMap<u64, Instant>, index: LogIndex, now: Instant) -> bool {
+    recent.retain(|_, until| *until > now);
+    if recent.len() >= REPAIRING_MAX || recent.contains_key(&index.0) {
+        return false;
+    }
+    recent.insert(index.0, now + REPAIR_AGAIN_AFTER);
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use keelfs_log::{Body, Entry, EntryId};
+
+    #[test]
+    fn a_failed_repair_is_tried_again_although_its_body_is_read_all_the_time() {
+        let start = Instant::now();
+        let mut recent = BTreeMap::new();
+        let mut attempts = Vec::new();
+        for second in 0..150 {
+            if begin_attempt(&mut recent, LogIndex(7), start + Duration::from_secs(second)) {
+                attempts.push(second);
+            }
+        }
+        assert_eq!(attempts, [0, 60, 120]);
+    }
 
     /// A former leader's last entries may differ from the committed ones.
     #[test]
