@@ -2,8 +2,9 @@
 //!
 //! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Both are enums, but a caller knows which
 //! variant it will get. So each function here builds a query, and names the type of its answer. For example,
-//! [`attributes`] returns an `Ask<Attributes>`, and [`typed`] takes the [`Attributes`] out of the answer. That is the
-//! only place that handles a result of another variant. [`Query`] documents the arguments.
+//! [`attributes`] returns an `Ask<Attributes>`. The caller runs the query in that [`Ask`], and [`typed`] takes the
+//! [`Attributes`] out of the answer. So only `typed` has to handle a result of the wrong variant. [`Query`] documents
+//! the arguments of the functions.
 
 use bytes::Bytes;
 use keelfs_fs::*;
@@ -29,7 +30,8 @@ pub trait Within<R>: Sized {
 /// One page of the listing of a directory.
 pub struct Page {
     pub entries: Vec<DirectoryEntry>,
-    /// All current entries of the directory have cookies below this one.
+    /// A cookie is the position of an entry in the listing. All current entries of the directory have cookies below
+    /// `end`.
     pub end: u64,
 }
 
@@ -96,6 +98,7 @@ within! { Reply:
     Reply::Committed { index, .. } => index, LogIndex;
 }
 
+/// Label a query with the type of its answer, which the compiler infers from the caller's return type.
 fn of<T: Within<Answer>>(query: Query) -> Ask<T> {
     Ask { query, answer: PhantomData }
 }

@@ -6,6 +6,10 @@
 //! number, and `client` sends it until a node replies. [`Proxy::query`] and [`Proxy::read`] try the cache before they
 //! ask a node.
 //!
+//! With write-behind, a client *borrows* inodes from the cluster, so that it can change them in memory. Another client
+//! that needs such an inode *recalls* the delegation, and waits until the queued changes have arrived. A command that
+//! is not queued is *synchronous*: its caller waits for the cluster.
+//!
 //! A proxy promises:
 //!
 //! * A command is executed once, however often it had to be sent, and its caller gets the reply of that execution.
@@ -125,8 +129,8 @@ impl Proxy {
         self.execute(Some(session), credentials, command, body, deadline).await
     }
 
-    /// Queue a command if write-behind allows that, and otherwise send it. `within`: the only session that may execute
-    /// it.
+    /// Queue a command if write-behind allows that, and otherwise send it. `within` is the only session that may
+    /// execute the command; `None`: any.
     #[inline(never)]
     fn execute(
         &self,
@@ -148,8 +152,9 @@ impl Proxy {
                 return Ok(reply);
             }
 
-            // The command is synchronous. Write-behind must learn how long it took, and which times the program has
-            // seen.
+            // The command is synchronous. Write-behind must know how long the program waits here, so that it does not
+            // take the program for idle. It must also know the file times in the reply, so that later queued changes
+            // get later times.
             let sent = Instant::now();
             let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
             behind.note_waited(sent);
@@ -160,10 +165,12 @@ impl Proxy {
         })
     }
 
-    /// Fail unless this session was alive a moment ago. If no recent command has shown that, this takes a log entry.
+    /// Fail unless this session was alive a moment ago. If no recent command of the session has succeeded, this sends
+    /// a `KeepAlive`, which costs a log entry.
     pub async fn confirm_session(&self, session: SessionId, deadline: Instant) -> Result<(), Failure> {
         let live = self.shared.current.session(deadline).await?;
-        if live.id == session && since_boot() < *live.confirmed.lock() + SESSION_CONFIRMED_TIME {
+        let was_alive_recently = live.id == session && since_boot() < *live.confirmed.lock() + SESSION_CONFIRMED_TIME;
+        if was_alive_recently {
             return Ok(());
         }
         let keep_alive = Command::KeepAlive { closed: Vec::new() };
@@ -178,9 +185,11 @@ impl Proxy {
 
     // --- write-behind
 
-    /// From now on, a command may complete before it is durable. Its reply then has a lower version, change index or
-    /// fencing token than the cluster will assign, and so may the attributes that queries return. The attributes in a
-    /// listing may not reflect such commands at all. Must be called within a tokio runtime.
+    /// Turn write-behind on: from now on, a command may be queued, and complete before it is durable.
+    ///
+    /// The log index of a queued command is not known yet. So its reply has a lower version, change index or fencing
+    /// token than the cluster will assign, and so may the attributes that queries return. The attributes in a listing
+    /// may not reflect queued commands at all. Must be called within a tokio runtime.
     pub fn write_behind(&self, options: WriteBehind) {
         self.behind.get_or_init(|| behind::start(self.shared.clone(), options));
     }
@@ -202,8 +211,8 @@ impl Proxy {
         if let Some(behind) = self.behind.get() { behind.sync(deadline).await } else { Ok(()) }
     }
 
-    /// Queue the report that a changed file was closed, behind the file's changes. `false`: nothing was queued, and the
-    /// caller must submit [`Command::Closed`].
+    /// Queue a [`Command::Closed`] behind the queued changes of this file. That command tells watchers that a program
+    /// has closed the file after changing it. `false`: nothing was queued, and the caller must submit the command.
     pub fn queue_close(&self, ino: Ino) -> bool {
         self.behind.get().is_some_and(|behind| behind.queue_close(ino))
     }
@@ -226,7 +235,7 @@ impl Proxy {
     pub fn enable_cache(&self, bytes_max: u64, on_drop: OnDrop) {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
-        tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
+        tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.lease_wanted.clone()));
     }
 
     /// Change how many bytes the cache may keep. What no longer fits is evicted at once.
@@ -237,16 +246,17 @@ impl Proxy {
         }
     }
 
-    /// Have `report` called after `on_drop` whenever the change may be that of another client. Call this right after
-    /// [`Proxy::enable_cache`].
+    /// Set a second function that is called after `on_drop` of [`Proxy::enable_cache`], but only for changes that may
+    /// come from another client. Call this right after `enable_cache`.
     pub fn report_changes_of_others(&self, report: OnDrop) {
         if let Some(cache) = self.shared.cache.get() {
             cache.on_change_by_other.get_or_init(|| report);
         }
     }
 
-    /// Make the changes of other clients also wait for `delay`, after `on_drop`. The delay must be much shorter than a
-    /// lease. Call this right after [`Proxy::enable_cache`].
+    /// Give a front end time to finish an invalidation: after `on_drop`, a change of another client also waits for the
+    /// future that `delay` returns. The delay must be much shorter than a lease. Call this right after
+    /// [`Proxy::enable_cache`].
     pub fn delay_changes(&self, delay: Delay) {
         if let Some(cache) = self.shared.cache.get() {
             cache.delay.get_or_init(|| delay);
@@ -264,7 +274,8 @@ impl Proxy {
         self.shared.has_met_full_disks.load(Relaxed)
     }
 
-    /// From now on, a command returns only when [`Proxy::peek`] shows it.
+    /// From now on, a command returns only when the nearest node has applied it, so that even the stale answers of
+    /// [`Proxy::peek`] reflect this proxy's own commands.
     pub fn peek_own_changes(&self) {
         self.shared.peeks_own_changes.store(true, Relaxed);
     }
@@ -292,7 +303,8 @@ impl Proxy {
     /// The cluster's answer, which may lack queued changes: under the lease if possible, and otherwise from any node.
     fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
-            match self.leased_query(&query, u32::MAX, deadline).await {
+            let no_wait_limit = u32::MAX;
+            match self.leased_query(&query, no_wait_limit, deadline).await {
                 Some(answer) => Ok(answer?),
                 None => self.shared.client.query(&query, Freshness::Linearizable, deadline).await,
             }
@@ -322,7 +334,7 @@ impl Proxy {
     /// Get an answer into the cache, unless that would recall a delegation. The result may lack queued changes.
     #[inline(never)]
     pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
-        // A node recalls nothing for a request with less than `RECALL_TIME_MIN`.
+        // A node starts no recall for a request that can wait less than `RECALL_TIME_MIN`, so stay just below that.
         let wait_ms = RECALL_TIME_MIN.as_millis() as u32 - 1;
         Box::pin(async move { self.leased_query(&query, wait_ms, deadline).await?.ok() })
     }
@@ -333,8 +345,10 @@ impl Proxy {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
 
-    /// Block invalidations until the guard is dropped. Meanwhile a front end can pass an answer on to the kernel, and
-    /// be sure that `on_drop` of [`Proxy::enable_cache`] takes it back only afterwards. `None`: the proxy has no cache.
+    /// Block invalidations until the guard is dropped. `None`: the proxy has no cache.
+    ///
+    /// A front end holds the guard while it passes an answer on to the kernel. Otherwise `on_drop` could run just
+    /// before the kernel gets the answer, and the kernel would keep an outdated answer.
     pub fn hold_cache(&self) -> Option<CacheGuard<'_>> {
         Some(self.shared.cache.get()?.hold())
     }
@@ -347,8 +361,9 @@ impl Proxy {
         }
     }
 
-    /// Query the state of the nearest node, however old it is. Use this for what a command checks again (`expected`
-    /// inodes), or for a mount whose user chose stale reads.
+    /// Query the state of the nearest node, however old it is. Use this if a stale answer does no harm: because the
+    /// following command checks it again (as `Unlink` does with its `expected` inode), or because the user of a mount
+    /// has chosen stale reads.
     pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         if let Some(answer) = self.cached(&query) {
             return Ok(answer?);
@@ -364,14 +379,16 @@ impl Proxy {
         let range = FileRange { ino, offset, length };
         let read = || self.read_cluster(range, Freshness::Linearizable, Needs::Bytes, deadline);
         if let Some(behind) = self.behind.get() {
+            // The cluster lacks the queued changes. If none of them alters these bytes, try to read without waiting.
             if behind.may_pass_queue(range) {
                 let (_, bytes) = read().await?;
-                // A short read has found the end of the file, which a queued write may have moved.
+                // A short read has found the end of the file, which a queued write may have moved. Then the read is
+                // repeated below, after the cluster has the queued changes.
                 if bytes.len() == length as usize {
                     return Ok(bytes);
                 }
             }
-            behind.before_read(ino, deadline).await?;
+            behind.wait_for_changes_of(ino, deadline).await?;
         }
         let (_, bytes) = read().await?;
         Ok(bytes)
@@ -391,7 +408,7 @@ impl Proxy {
     ) -> BoxFuture<'_, Result<(Head, Bytes), Failure>> {
         Box::pin(async move {
             if let Some(behind) = self.behind.get() {
-                behind.before_read(ino, deadline).await?;
+                behind.wait_for_changes_of(ino, deadline).await?;
             }
             self.read_cluster(FileRange { ino, offset, length }, freshness, Needs::BytesAndHead, deadline).await
         })
@@ -463,8 +480,9 @@ impl Proxy {
         self.shared.client.ask(|wait_ms| GetCapacity { wait_ms }, deadline).await
     }
 
-    /// Have a node keep the current state, linearizable, so that all of it can be read as of one log entry. `None`: the
-    /// node has too many views. Refused as `Unsupported` by nodes of earlier releases.
+    /// Have a node keep its current state, so that the whole tree can be read as of one log entry. That state reflects
+    /// every completed command. `None`: the node has too many views. Refused as `Unsupported` by nodes of earlier
+    /// releases.
     pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
         let client = self.shared.client.clone();
         let Answered { response, from: node, .. } = client.ask_tree(|wait_ms| KeepView { wait_ms }, deadline).await?;
@@ -510,7 +528,8 @@ impl Proxy {
         self.shared.opens.lock().closed(ino);
     }
 
-    /// Set the function that lists the files which programs have open, for a node's poll. Only the first call counts.
+    /// Set the function that lists the files which programs have open. It is called when a node collects the open files
+    /// of its mounts for [`Client::open_files_at`]. Only the first function that is set counts.
     pub fn list_open_files_with(&self, list: Box<dyn Fn() -> Vec<Ino> + Send + Sync>) {
         let _ = self.shared.open_files.set(list);
     }
@@ -535,7 +554,8 @@ impl Proxy {
         changed.map_or(seen, |index| index.max(seen))
     }
 
-    /// A way to sleep while this lock request waits in the cluster's queue.
+    /// For a lock request that waits in the cluster's queue: a handle with which its caller sleeps until the wait may
+    /// have ended.
     #[doc(hidden)]
     pub fn lock_waiter(&self, session: SessionId, wait: LockWait) -> LockWaiter {
         self.lock_waits.waiter(self.nodes(), session, wait)

@@ -5,9 +5,10 @@
 //! bodies becomes three `Stage` commands, and then one `Transaction` command that names the three inodes. The client
 //! keeps the pieces open until the transaction has its reply, because the cluster deletes unused orphans.
 //!
-//! The pieces also supply versions. No two files may have the same version, and only one file can get the index of the
-//! transaction. Each other file gets the version of a piece. If the contents have too few pieces for that, the client
-//! adds empty ones, the *spares*.
+//! The pieces also supply versions. Each file that a transaction changes needs a new version, which is a log index, and
+//! no two files may have the same version. But the transaction has only one index. So one file gets that index, and
+//! each other file gets the index of the entry that has staged some piece. If the contents have too few pieces for
+//! that, the client stages additional empty pieces, the *spares*.
 
 use super::Proxy;
 use super::ask::typed;
@@ -20,7 +21,7 @@ use keelfs_protocol::Failure;
 use std::time::{Duration, Instant};
 
 /// The most pieces that are sent at the same time.
-const AT_ONCE: usize = 32;
+const PIECES_IN_FLIGHT_MAX: usize = 32;
 
 /// The session and the credentials with which the commands of a transaction are sent.
 #[derive(Clone, Copy)]
@@ -66,6 +67,7 @@ impl Proxy {
         let parts_by_write: Vec<Vec<Bytes>> = contents.iter().map(split).collect();
         // One file gets the index of the transaction as its version, and each other file needs a piece.
         let versions_needed = transaction.steps.iter().filter_map(Step::target).count().saturating_sub(1);
+        // Stage the contents, and as many empty bodies as are missing for those versions.
         let mut bodies = parts_by_write.concat();
         bodies.resize(bodies.len().max(versions_needed), Bytes::new());
         let staged = self.stage_all(sender, bodies).await?;
@@ -83,7 +85,7 @@ impl Proxy {
 
         let Sender { session, credentials, timeout } = sender;
         let last_try = Instant::now() + timeout;
-        // Keeps the spares of the latest try open.
+        // Declared outside the loop, so that the spares that one round stages stay open during the next round.
         let mut newer_spares: Vec<InUse>;
         loop {
             let command = Command::Transaction(Box::new(transaction.clone()));
@@ -91,8 +93,9 @@ impl Proxy {
                 Err(Failure::Refused(Refusal::Raced)) if Instant::now() < last_try => {}
                 outcome => return outcome,
             }
-            // Another client has changed a file since the pieces were staged, so the version of that file would fall.
-            // Try again with newer spares.
+            // `Raced` means that another client has changed a file since the pieces were staged. The index of a piece
+            // is then below the file's version, and a version must never fall. So stage new spares, whose indexes are
+            // higher, and try again.
             newer_spares = self.stage_all(sender, vec![Bytes::new(); versions_needed]).await?;
             transaction.spares = newer_spares.iter().map(InUse::ino).collect();
         }
@@ -105,7 +108,7 @@ impl Proxy {
     }
 
     async fn stage_all(&self, sender: Sender, bodies: Vec<Bytes>) -> Result<Vec<InUse>, Failure> {
-        stream::iter(bodies).map(|body| self.stage(sender, body)).buffered(AT_ONCE).try_collect().await
+        stream::iter(bodies).map(|body| self.stage(sender, body)).buffered(PIECES_IN_FLIGHT_MAX).try_collect().await
     }
 
     /// Stage one piece, and keep it open.
@@ -119,8 +122,8 @@ impl Proxy {
                 staged => staged?,
             };
             let Attributes { ino, .. } = typed(reply)?;
-            // The cluster may already have asked about the new orphan, and this session has then reported it as unused.
-            // In that case the piece is lost, and is staged again.
+            // A piece is an orphan from its start. Before `keep_open`, the session's background task may already have
+            // reported this orphan as unused. The cluster then deletes the piece, so the loop stages it again.
             let opened = self.keep_open(ino);
             if let Some(piece) = opened {
                 return Ok(piece);

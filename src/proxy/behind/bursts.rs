@@ -1,11 +1,14 @@
-//! Recognizes recurring bursts of changes, so that a client can borrow at the first change of the next burst. This
-//! decides only the speed.
+//! Recognizes recurring bursts of changes, so that write-behind can begin at the first change of the next burst. This
+//! affects only the speed, not the results.
 //!
-//! For example, a quiet web site makes a few changes for each page, and is then idle. It is never busy for long enough
-//! for the [policy](super::policy) to borrow. So the client watches each such *burst*. A burst *pays* if a grant at its
-//! start would have saved time: it has several quick changes, and nothing that had to wait anyway. The client remembers
-//! at which inode a paying burst began, and borrows at once when the next burst begins there. It then also asks for the
-//! inodes that the last two bursts both used.
+//! A client can queue its changes only after it has *borrowed* the inodes, which takes a log entry, the *grant*. The
+//! [policy](super::policy) normally borrows only for a client that has been busy for a while. But a quiet web site, for
+//! example, makes a few changes for each page, a *burst*, and is then idle again.
+//!
+//! So the client watches each burst. A burst *pays* if a grant at its start would have saved time: it has several
+//! changes in quick succession, and no call that had to wait for the cluster anyway. The client remembers at which
+//! inode a paying burst began. When the next burst begins at that inode, the client borrows at once, and also asks for
+//! the inodes that the last two bursts there both used.
 
 use keelfs_fs::Ino;
 use std::collections::HashMap;
@@ -23,6 +26,7 @@ const BURSTS_MAX: usize = 1024;
 /// The most inodes that are remembered of one burst.
 const INODES_MAX: usize = 64;
 
+/// The latest burst of a client, and the earlier ones that are worth remembering.
 #[derive(Default)]
 pub struct Bursts {
     /// The latest burst, which may have ended.
@@ -34,12 +38,14 @@ pub struct Bursts {
 struct Burst {
     /// The inode at which the burst began.
     first: Ino,
+    /// When the burst ends. Waits for the cluster move this forward.
     end: Instant,
     /// The inodes that its changes have used.
     used: Vec<Ino>,
+    /// How many changes have followed another one within `QUICK_PAUSE`.
     quick_changes: u32,
-    /// The burst does not pay: a sync or a synchronous command had to wait in spite of any grant, or another client had
-    /// to wait because of a grant.
+    /// The burst does not pay, however quick its changes are. Either it had a sync or a command that cannot be queued,
+    /// which wait for the cluster in spite of any grant, or another client had to wait for the borrowed inodes.
     is_spoiled: bool,
     /// The previous burst that began at the same inode, if that burst has paid.
     previous: Option<PreviousBurst>,
@@ -61,6 +67,7 @@ impl Bursts {
             return;
         }
 
+        // Remember the burst that has ended, if it has paid. When the memory for that is full, start afresh.
         if self.paid.len() >= BURSTS_MAX {
             self.paid.clear();
         }
@@ -69,6 +76,7 @@ impl Bursts {
             self.paid.insert(ended.first, ended);
         }
 
+        // The predecessor is taken out of `paid`. So if the new burst does not pay, the one after it does not borrow.
         let earlier = self.paid.remove(&first).filter(|burst| now < burst.end + REMEMBERED_TIME);
         self.latest = Some(Burst {
             first,
@@ -80,7 +88,8 @@ impl Bursts {
         });
     }
 
-    /// The inodes that the running burst will probably use. `None`: no burst is running, or it is not expected to pay.
+    /// The inodes that the running burst will probably use; the list may be empty. `None`: no burst is running, or the
+    /// burst is not expected to pay, because it is spoiled or has no predecessor that has paid.
     pub fn expected(&self, now: Instant) -> Option<&[Ino]> {
         let burst = self.latest.as_ref().filter(|burst| now < burst.end && !burst.is_spoiled)?;
         Some(&burst.previous.as_ref()?.used_twice)
@@ -103,11 +112,14 @@ impl Bursts {
         }
     }
 
-    /// Note that a call has just waited for the cluster for this time. If the wait began during a burst, it extends the
-    /// burst.
+    /// Note that a call has just waited for the cluster for this time. If the wait began during a burst, the burst is
+    /// extended by that time, but ends at most `BURST_TIME` from now.
     pub fn note_waited(&mut self, time: Duration, now: Instant) {
-        if let Some(burst) = self.latest.as_mut().filter(|burst| now < burst.end + time) {
-            burst.end = (now + BURST_TIME).min(burst.end + time);
+        let Some(burst) = &mut self.latest else { return };
+        let extended_end = burst.end + time;
+        let has_begun_during_burst = now < extended_end;
+        if has_begun_during_burst {
+            burst.end = extended_end.min(now + BURST_TIME);
         }
     }
 

@@ -1,7 +1,12 @@
 //! What the calls of a proxy share while it writes behind, and how they wait for the [sender](super::sender).
 //!
-//! The calls and the sender share the [`Holder`] under one lock. A call that cannot go on wakes the sender, and checks
-//! again each time the sender has made progress. For example, `fsync` waits until the last queued change is confirmed.
+//! With write-behind, changes of *borrowed* (delegated) inodes complete in memory, and are put into a queue. A task,
+//! the *sender*, sends the numbered entries of that queue, and the cluster *confirms* them. If the session ends first,
+//! the queue is *given up*, and its changes are lost.
+//!
+//! The [`Holder`] has the queue and the delegation, and the calls share it with the sender under one lock. A call that
+//! cannot go on wakes the sender, and checks again each time the sender has made progress. For example, `fsync` waits
+//! until the last queued change is confirmed.
 
 use super::holder::Holder;
 use super::programs::Programs;
@@ -23,7 +28,8 @@ pub struct WriteBehind {
     pub lifetime: Duration,
     /// How long closing the proxy waits for each request of the queue.
     pub close_time: Duration,
-    /// Tells whether changes of this file's content must return their real versions, and so cannot be queued.
+    /// Tells whether the front end needs the version that each write gives to this file, as it does for a mapped file.
+    /// A queued change has no version yet, so the writes to such a file are not queued.
     pub needs_versions: Box<dyn Fn(Ino) -> bool + Send + Sync>,
 }
 
@@ -36,7 +42,7 @@ pub struct WriteBehindStatus {
     /// This and the following counters begin when the proxy is opened.
     pub lost_changes: usize,
     pub recalls: u64,
-    /// How many changes were synchronous, with the name of each reason.
+    /// How many changes were not queued, and so waited for the cluster, with the name of each reason.
     pub synchronous: Vec<(&'static str, u64)>,
 }
 
@@ -47,12 +53,13 @@ pub(crate) struct WriteBehindClient {
     pub(super) holder: Mutex<Holder>,
     /// Tells the programs apart after a loss. If it is not set, all callers count as one program.
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
-    /// A shadow without inodes. While there is no delegation, it tells which inodes a command needs.
+    /// A shadow executes commands on copies of the borrowed inodes, and tells which inodes it lacks for a command. This
+    /// one has no inodes, and gives that information while there is no delegation.
     pub(super) empty_shadow: Shadow,
     /// Ends the pause of the sender, for example because a call waits for it.
-    pub(super) urgent: Notify,
-    /// Tells a streaming sender that the queue has enough data for another request.
-    pub(super) filled: Notify,
+    pub(super) wake_sender: Notify,
+    /// Tells a sender with requests in flight that the queue has enough data for a further request.
+    pub(super) request_filled: Notify,
     /// Tells the waiting calls that the sender may have changed `holder`.
     pub(super) progress: Notify,
     pub(super) warnings: Repeated,
@@ -69,8 +76,8 @@ impl WriteBehindClient {
             holder: Mutex::default(),
             programs: OnceLock::new(),
             empty_shadow: Shadow::new(SessionId(0)),
-            urgent: Notify::new(),
-            filled: Notify::new(),
+            wake_sender: Notify::new(),
+            request_filled: Notify::new(),
             progress: Notify::new(),
             warnings: Repeated::default(),
         }
@@ -88,14 +95,15 @@ impl WriteBehindClient {
             if let Some(value) = checked {
                 return Ok(value);
             }
-            self.urgent.notify_one();
+            self.wake_sender.notify_one();
             let begun = Instant::now();
             timeout_at(deadline.into(), progress).await.or(Err(Failure::Backlog))?;
             self.note_waited(begun);
         }
     }
 
-    /// Tell the policy that a call has waited for the cluster since this time.
+    /// Record that a call has waited for the cluster since this time. Only busy clients borrow inodes, and such a wait
+    /// must not make the client look idle.
     pub fn note_waited(&self, since: Instant) {
         self.holder.lock().policy.note_waited(since.elapsed(), Instant::now());
     }
@@ -119,21 +127,24 @@ impl WriteBehindClient {
     /// Wait until all completed changes are durable. Fails if the caller may have lost changes.
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
         self.holder.lock().policy.note_sync(Instant::now());
+        // `SyncWithoutWait` is a deliberate bug that the tests must find: `fsync` returns before changes are durable.
         if !bugs::is_enabled(Bug::SyncWithoutWait) {
             // After a timeout the changes stay queued, so their outcome is unknown.
             self.wait_all_confirmed(deadline).await.or(Err(Failure::Unknown))?;
         }
-        // The wait also ends if the changes are lost.
+        // The wait also ends if the queue is given up, so check whether the caller has lost changes.
         self.check_caller().await.map(drop)
     }
 
     /// Send the queue, and return the delegation. Waits as long as the cluster keeps confirming entries.
     pub async fn close(&self) {
-        let lost_before = self.holder.lock().lost;
+        let lost_before = self.holder.lock().lost_changes;
+        // Each round waits for one more entry. The last entry is the one that returns the delegation.
         loop {
             let confirmed = {
                 let mut holder = self.holder.lock();
                 holder.is_closing = true;
+                // Ask for no further inodes.
                 holder.wanted = None;
                 if holder.delegation.is_none() && holder.queue.is_empty() {
                     break;
@@ -143,13 +154,14 @@ impl WriteBehindClient {
                 }
                 holder.queue.confirmed
             };
-            let progress = self.wait_confirmed(confirmed + 1, Instant::now() + self.options.close_time).await;
-            if progress.is_err() {
+            let waited = self.wait_confirmed(confirmed + 1, Instant::now() + self.options.close_time).await;
+            if waited.is_err() {
+                // This empties the queue and drops the delegation, so the next round ends the loop.
                 self.give_up(&mut self.holder.lock(), "no majority has answered before the mount ended");
             }
         }
 
-        let has_lost_nothing = self.holder.lock().lost == lost_before;
+        let has_lost_nothing = self.holder.lock().lost_changes == lost_before;
         if has_lost_nothing && let Some(programs) = self.programs.get() {
             programs.note_closed();
         }
@@ -160,7 +172,7 @@ impl WriteBehindClient {
         WriteBehindStatus {
             borrowed_inodes: holder.delegation.as_ref().map_or(0, |delegation| delegation.shadow.inodes()),
             queued_changes: holder.queue.changes,
-            lost_changes: holder.lost,
+            lost_changes: holder.lost_changes,
             recalls: holder.recalls,
             synchronous: holder.synchronous.iter().map(|(why, count)| (why.name(), *count)).collect(),
         }

@@ -1,6 +1,11 @@
 //! How a command is queued, or else prepared to be sent synchronously.
 //!
-//! The shadow can execute a command only if it holds all inodes that the command uses. For example, a program unlinks
+//! With write-behind, a client *borrows* inodes: a log entry, the *grant*, delegates them to the client. The client
+//! executes commands on the *shadow*, a state with copies of these inodes, and queues the commands. A task, the
+//! *sender*, sends the queue, asks for grants, and finally *returns* the inodes. A command that is not queued is
+//! *synchronous*: its caller sends it, and waits for the cluster. [`Holder`] has the shadow and the queue.
+//!
+//! The shadow can execute a command only if it has all inodes that the command uses. For example, a program unlinks
 //! `a/b`, and nothing is borrowed yet. The shadow says that it lacks the directory `a`, and the inode with the name
 //! `b`. So the client looks `b` up, asks for a grant of both inodes, and waits for the sender. Then the shadow executes
 //! the unlink, and the command is queued. If the [policy](super::policy) is against a grant, the command is synchronous
@@ -52,7 +57,7 @@ enum NextStep {
     LookAhead(Forecast),
     /// Send the command synchronously, for this reason.
     Synchronous(Reason),
-    /// Check the caller again, because changes were lost since the last check.
+    /// Queued changes were lost meanwhile, so check again whether the calling program is affected.
     CheckCaller,
 }
 
@@ -61,6 +66,7 @@ enum NextStep {
 struct Preparation {
     /// The names of the command that were looked up, each with its inode. `None`: the name does not exist.
     found: Vec<(Location, Option<Ino>)>,
+    /// [`NextStep::LookAhead`] was done. It is done at most once for a command.
     has_looked_ahead: bool,
 }
 
@@ -82,10 +88,11 @@ impl WriteBehindClient {
         let command = call.command;
         check_body(command, call.body)?;
         if matches!(command, Command::Closed { .. }) {
-            // Watchers must get the changes of a file before its close.
+            // This command tells watchers that a file was closed. They must get the file's queued changes first.
             self.wait_all_confirmed(deadline).await?;
             return Ok(None);
         }
+        // An earlier unlock whose caller has given up may still be on its way. It must not arrive after this command.
         if is_about_locks(command) {
             let session = self.shared.current.session(deadline).await?;
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
@@ -97,14 +104,16 @@ impl WriteBehindClient {
         let shadow_command = without_waiting(command);
         let shadow_call = CommandCall { command: &shadow_command, ..call };
 
-        // A program that has lost changes must make no further ones, but must still be able to unlock.
+        // A program whose queued changes were lost must make no further changes, but must still be able to unlock.
+        // `lost_at_check` is the client's count of lost changes at the last check. If the count rises, the check is
+        // repeated. Lock commands do not use the variable.
         let must_check_caller = !is_about_locks(command);
         let mut lost_at_check = if must_check_caller { self.check_caller().await? } else { 0 };
 
         let mut preparation = Preparation::default();
         let reason = loop {
             let next_step = |holder: &mut Holder| {
-                if must_check_caller && holder.lost != lost_at_check {
+                if must_check_caller && holder.lost_changes != lost_at_check {
                     return Some(NextStep::CheckCaller);
                 }
                 self.try_queue(holder, shadow_call, &mut preparation)
@@ -128,16 +137,17 @@ impl WriteBehindClient {
             }
         };
 
-        self.before_synchronous(command, reason, deadline).await?;
-        // That wait may have ended with a loss.
-        if must_check_caller && self.holder.lock().lost != lost_at_check {
+        self.prepare_synchronous(command, reason, deadline).await?;
+        // That wait also ends if the earlier changes are lost. The caller may be affected by that loss.
+        if must_check_caller && self.holder.lock().lost_changes != lost_at_check {
             self.check_caller().await?;
         }
         Ok(None)
     }
 
-    /// List the trees that a [walk](super::walk) reaches next, so that the next grant has their inodes. The program
-    /// later finds these listings in the cache. This stops at a directory that other clients use.
+    /// For a program that [walks](super::walk) through a tree, such as `rm -r`: list the directories that it will reach
+    /// next, and put their inodes into [`Holder::predicted`], so that the next grant includes them. The program later
+    /// finds these listings in the cache. This stops at a directory that other clients use.
     async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
         let Forecast { entered, mut trees, inodes_max } = forecast;
         let mut predicted = entered;
@@ -156,6 +166,7 @@ impl WriteBehindClient {
             }
 
             let holder = self.holder.lock();
+            // The policy pauses the inodes that another client has needed recently.
             let is_shared = inodes.iter().any(|ino| holder.policy.is_paused(*ino, Instant::now()));
             inodes.retain(|ino| !holder.holds(*ino));
             if is_shared || predicted.len() + inodes.len() > inodes_max {
@@ -167,12 +178,15 @@ impl WriteBehindClient {
     }
 
     /// Queue a command if the shadow can execute it, and otherwise say what it needs. `None`: the command must wait for
-    /// the sender, which brings a grant, makes space in the queue, or completes the return.
+    /// the sender, which brings a grant, makes space in the queue, or returns a delegation that is no longer usable.
     fn try_queue(&self, holder: &mut Holder, call: CommandCall, preparation: &mut Preparation) -> Option<NextStep> {
         let command = call.command;
+        // The command of a killed program must not be queued. The synchronous path fails it without sending it.
         if holder.is_closing || caller::is_gone() {
             return Some(NextStep::Synchronous(Reason::Command));
         }
+
+        // Without a delegation, an empty shadow tells what the command needs.
         let mut shadow = &self.empty_shadow;
         if let Some(delegation) = &holder.delegation {
             if !delegation.is_usable() || !holder.queue.has_space() {
@@ -184,6 +198,7 @@ impl WriteBehindClient {
             }
         }
 
+        // The front end needs the real version after each write to a mapped file, and only the cluster knows that.
         let is_mapped = |ino| (self.options.needs_versions)(ino);
         let (mut inodes, names) = match shadow.plan(command) {
             Plan::Never => return Some(NextStep::Synchronous(Reason::Command)),
@@ -191,6 +206,7 @@ impl WriteBehindClient {
                 return Some(NextStep::Synchronous(Reason::Mapped));
             }
             Plan::Ready { file } => {
+                // These three records serve only to predict which grants will pay.
                 let now = Instant::now();
                 holder.policy.note_change(None, now);
                 for ino in shadow.uses(command) {
@@ -202,12 +218,15 @@ impl WriteBehindClient {
             Plan::Lacks { inodes, names } => (inodes, names),
         };
 
-        // The shadow lacks `inodes`, and the inodes with these `names`. A name may have changed between its lookup and
-        // the grant. So forget a lookup once its inode is borrowed, or, if it found nothing, once its directory is.
+        // The shadow lacks `inodes`, and does not know which inodes have the `names`. Earlier rounds may have looked
+        // these names up, so that a grant could ask for their inodes. If such an inode is borrowed by now and the name
+        // is still unknown, then another client has changed the name before the grant, and the lookup is stale. The
+        // same holds for a lookup that found nothing, once its directory is borrowed. Forget such lookups.
         let found = &mut preparation.found;
         found.retain(|(at, ino)| !shadow.holds(ino.unwrap_or(at.parent)));
         inodes.extend(found.iter().filter_map(|(_, ino)| *ino));
 
+        // Ask the policy first, so that no lookup is made for a grant that the policy would reject.
         if !inodes.is_empty() {
             let allowed = holder.policy.may_ask(&inodes, Instant::now());
             if let Err(reason) = allowed {
@@ -222,6 +241,9 @@ impl WriteBehindClient {
         {
             return Some(NextStep::LookAhead(forecast));
         }
+
+        // Have the sender ask for a grant. If `inodes` is empty, the shadow lacks only numbers for new inodes, which
+        // each grant supplies.
         holder.wanted.get_or_insert_default().extend(inodes);
         None
     }
@@ -244,7 +266,7 @@ impl WriteBehindClient {
             && let Some(cache) = self.shared.cache.get()
         {
             cache.begin_queued(&touched);
-            cache.report_borrowed(Some(used));
+            cache.invalidate_shadow_answers(Some(used));
         }
 
         // The front end must know which programs a loss of the queue would affect.
@@ -253,26 +275,27 @@ impl WriteBehindClient {
             programs.note_queued(caller::thread().unwrap_or(0));
         }
 
+        // Reads of the altered bytes must wait until the cluster has this change.
         let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
         holder.queue.push_change(change, body.clone(), altered, touched);
         let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
         if has_full_request {
-            self.urgent.notify_one();
-            self.filled.notify_one();
+            self.wake_sender.notify_one();
+            self.request_filled.notify_one();
         }
         Some(Ok(reply))
     }
 
     /// Wait until a command may be sent synchronously: all earlier changes are confirmed, and the command needs no
     /// inode that this client has borrowed.
-    async fn before_synchronous(&self, command: &Command, reason: Reason, deadline: Instant) -> Result<(), Failure> {
+    async fn prepare_synchronous(&self, command: &Command, reason: Reason, deadline: Instant) -> Result<(), Failure> {
         let mut ending_delegation = None;
         {
             let mut holder = self.holder.lock();
             holder.policy.note_change(Some(reason), Instant::now());
             *holder.synchronous.entry(reason).or_default() += 1;
-            // If the command uses a borrowed inode, return the delegation now. Otherwise the cluster would recall it,
-            // which takes longer.
+            // The cluster executes a synchronous command on a borrowed inode only after the inode was returned. So end
+            // the delegation now. Otherwise the cluster would have to ask for the return, which takes longer.
             if let Some(delegation) = &mut holder.delegation
                 && delegation.shadow.is_used_by(command)
             {

@@ -1,13 +1,18 @@
-//! The leader's wall clock, as a holder knows it. Queued changes get their times from it.
+//! An estimate of the leader's wall clock, for a client with write-behind.
 //!
-//! `make` compares the times of files that different mounts have written. So the error of this clock must be below the
-//! time in which one machine can tell another of its change. A commit takes much longer than that, so one reading of
-//! the leader's clock is not enough. Each status has two readings, before and after the commit, as in NTP (RFC 5905,
-//! section 8).
+//! Normally the leader's clock gives a change its time. But a queued change completes before the leader sees it, so the
+//! client must choose the time. `make` compares the times of files that different mounts have written. If one machine
+//! writes a file and then tells another machine, the other machine's next file must get a later time. So the error of
+//! the estimate must be below the time that a message takes.
 //!
-//! For example, a request is sent at 0 ms, and its response arrives at 10 ms. The leader's clock showed 100.1 ms at the
-//! stamp, and 109.9 ms at the response. At the arrival, that clock therefore shows at least 109.9 ms, and at most 110.1
-//! ms. The fastest messages give the closest bounds, so the bounds of all statuses are combined.
+//! One reading of the leader's clock in a response is not enough, because it may have been taken at any moment of the
+//! commit, which takes much longer than a message. So each response has two readings, from before and after the commit,
+//! as in NTP (RFC 5905, section 8).
+//!
+//! For example, a request is sent at 0 ms, and its response arrives at 10 ms. The leader's clock showed 100.1 ms when
+//! it stamped the entry, and 109.9 ms when it responded. At the arrival, that clock therefore shows at least 109.9 ms,
+//! and at most 100.1 + 10 = 110.1 ms. The fastest messages give the closest bounds, so the bounds of all responses are
+//! combined.
 
 use keelfs_fs::Timestamp;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -15,8 +20,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// Two clocks are assumed to drift apart by at most one part in so many.
 const DRIFT_PARTS: i128 = 5000;
-/// A response is assumed to travel at most this long. That limits the estimate when the upper bound says little, as
-/// after a large or repeated request.
+/// A response is assumed to travel at most this long, so an estimate from the bounds is at most this far above the
+/// lower bound. That matters after a large or repeated request, whose upper bound is far too high.
 const TRAVEL_NS_MAX: i128 = 1_000_000;
 
 /// Bounds for the leader's clock: at the instant `at`, it was between `earliest` and `latest`, in nanoseconds since
@@ -29,16 +34,17 @@ pub struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// The bounds from one request. By its own clock, the leader has `stamped` the request after it was `sent`, and has
-    /// `answered` before the response was `received`.
+    /// The bounds from one request. `sent` and `received` are this machine's times of the request and the response.
+    /// `stamped` and `answered` are the leader's two readings in between.
     pub fn measured(sent: Instant, stamped: Timestamp, answered: Timestamp, received: Instant) -> LeaderClock {
         let earliest = nanos(answered);
+        // `stamped` is later than `answered` only if the leader's clock was set back in between.
         let latest = nanos(stamped.min(answered)) + (received - sent).as_nanos() as i128;
         LeaderClock { at: received, earliest, latest: latest.max(earliest) }
     }
 
-    /// This measurement, narrowed by an earlier one. They contradict each other after a clock was set, or under a new
-    /// leader. Then only this one counts.
+    /// The intersection of these bounds with earlier ones. It is empty after a clock was set, or under a new leader.
+    /// Then only the newer bounds count.
     pub fn narrowed_by(self, earlier: LeaderClock) -> LeaderClock {
         let earlier = earlier.advanced_to(self.at);
         let earliest = self.earliest.max(earlier.earliest);

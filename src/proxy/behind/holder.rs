@@ -1,8 +1,13 @@
 //! What a client knows of its delegation, and which entries it sends next. This is plain data under one lock: nothing
 //! here waits or sends.
 //!
-//! A client has at most one delegation. Grants, changes and the return all travel through the same [`Queue`], and the
-//! cluster answers each request with a [`DelegationStatus`], which describes the delegation after these entries. For example:
+//! A client has at most one delegation, and is its *holder*. A *grant* is a log entry that delegates inodes to the
+//! client, which has then *borrowed* them. The client executes commands on the *shadow*, a state with copies of these
+//! inodes, and queues the changes. The *return* gives all inodes back. Another client that needs one of the inodes
+//! *recalls* the delegation, which asks for the return.
+//!
+//! A task, the *sender*, sends grants, changes and the return through the same [`Queue`]. The cluster answers each
+//! request with a *status* ([`DelegationStatus`]), which describes the delegation after the request. For example:
 //!
 //! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::wanted`], and waits.
 //! 2. The sender calls [`Holder::next_request`], which queues a grant for 5, and for inodes that will probably be
@@ -34,8 +39,8 @@ use keelfs_fs::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How far the time of a queued change may be ahead of the leader's clock in the last status. This leaves a margin to
-/// what the cluster allows.
+/// How far the time of a queued change may be ahead of the leader's clock, as the last status has reported that clock.
+/// This is a quarter below the cluster's own limit, as a margin.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
 /// The state of write-behind in one client. It outlasts each single delegation.
@@ -43,9 +48,11 @@ const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 pub struct Holder {
     pub delegation: Option<Delegation>,
     pub queue: Queue,
+    /// Decides when to borrow, and which inodes to avoid because other clients use them.
     pub policy: Policy,
+    /// Follows a program that goes through a whole tree, such as `rm -r`.
     pub walk: Walk,
-    /// The inodes that the [`Walk`] will probably reach next. The next grant asks for them too.
+    /// The inodes that this program will probably reach next. The next grant asks for them too.
     pub predicted: Vec<Ino>,
     /// The inodes that waiting commands need. `None`: no command waits for a grant. An empty set asks for a grant too:
     /// each grant also supplies the numbers for new inodes.
@@ -57,10 +64,10 @@ pub struct Holder {
     /// The proxy is being closed, so no more commands are queued.
     pub is_closing: bool,
     /// How many changes were lost so far. A change of this number shows that there was a new loss.
-    pub lost: usize,
+    pub lost_changes: usize,
     /// How many delegations were recalled so far.
     pub recalls: u64,
-    /// How many changes were synchronous so far, for each reason.
+    /// How many changes were sent directly instead of being queued, for each reason.
     pub synchronous: BTreeMap<Reason, u64>,
 }
 
@@ -72,16 +79,16 @@ pub struct Delegation {
     pub shadow: Shadow,
     phase: Phase,
     is_recalled: bool,
-    /// Whether several requests may be in flight. This ends when a request has to be repeated: the requests behind it
-    /// are then refused, and still cost the disks as much as if they had been executed.
+    /// Whether several requests may be in flight. This ends when one request has to be repeated: the cluster then
+    /// refuses the requests behind it, which still cost the disks as much as if they had been executed.
     pub may_stream: bool,
     begun: Instant,
     /// Until when the shadow may be used. This is a time since the boot, so that a sleep of the machine counts.
     valid_until: Duration,
     /// The source of the times of queued changes.
     clock: LeaderClock,
-    /// The upper limit for those times. The cluster's wall time would not follow a change with a much later time, and
-    /// before format 13 the cluster would refuse that change.
+    /// The latest time that a queued change may get. A queued change moves the cluster's wall time forward to its own
+    /// time, but only up to a limit. Before format 13, the cluster refused a change beyond that limit.
     time_max: Timestamp,
 }
 
@@ -157,13 +164,15 @@ impl Holder {
 
     // --- the times of queued changes
 
-    /// Note that a program has got these attributes, so that its later changes get later times, as `make` expects.
+    /// Note that a program has got these attributes. Its later changes must get later times than it has seen here,
+    /// because `make` compares the times of files.
     pub fn note_seen(&mut self, inode: &Attributes) {
         if inode.ctime <= self.latest_seen_time {
             return;
         }
-        // Normally the ctime counts. But a ctime never decreases, and so stays in the future after a wrong clock was
-        // corrected. Then the mtime counts, unless it is far in the future too.
+        // Normally the ctime is remembered. But a ctime never decreases, and so stays in the future after a wrong clock
+        // was corrected. Then the mtime is remembered instead, unless it is far in the future too. Without a
+        // delegation, the leader's time is unknown, and any time counts as plausible.
         let now = self.delegation.as_ref().map(Delegation::time);
         let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
         if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
@@ -188,12 +197,14 @@ impl Holder {
     /// is due. `lifetime` is how long the cluster is to wait for this client if it falls silent.
     pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> Batch {
         match &mut self.delegation {
+            // Nothing may follow the return.
             Some(delegation) if delegation.phase == Phase::ReturnQueued => {}
             Some(delegation) if delegation.must_be_returned(now) || self.policy.is_idle(now) => {
                 delegation.phase = Phase::ReturnQueued;
                 self.queue.push(QueuedStep::Return);
             }
             _ if self.requested.is_none() => self.queue_grant(lifetime, now),
+            // The previous grant is not confirmed yet.
             _ => {}
         }
         self.queue.take()
@@ -214,14 +225,18 @@ impl Holder {
     fn queue_grant(&mut self, lifetime: Duration, now: Instant) {
         let Some(wanted) = self.wanted.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
+        // The policy pauses the inodes that another client has needed recently.
         let may_request = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
         let requested: Vec<Ino> = wanted.into_iter().filter(may_request).take(QUEUED_ITEMS_MAX).collect();
+        // Even a grant without inodes is useful if the shadow has run out of numbers for new inodes.
         let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
         if requested.is_empty() && !lacks_numbers {
             return;
         }
 
-        // Each grant takes a round of replication. So fill it up with the inodes that will probably be changed next.
+        // Each grant takes a round of replication. So fill it up with the inodes that will probably be changed next:
+        // those in the same listing as a requested inode, those ahead of the walk, and those that similar bursts of
+        // changes have used before.
         let listed_together = requested.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
         let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
         let mut inodes = requested.clone();
@@ -239,7 +254,7 @@ impl Holder {
 
     // --- responses
 
-    /// Take the status of a request whose entries the cluster has applied.
+    /// Update the delegation from the status with which the cluster has confirmed these entries.
     pub fn confirm(
         &mut self,
         session: SessionId,
@@ -259,8 +274,9 @@ impl Holder {
             delegation.end();
         }
 
-        // A grant leaves out the inodes that another client uses, so do not ask for those again soon. With a recall,
-        // the grant may have failed for another reason, which the recall names.
+        // The cluster leaves an inode out of a grant if another client uses that inode. So pause the requested inodes
+        // that are missing. But if the status has a recall, they may be missing only because of that recall, whose
+        // cause is handled below.
         let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
         if has_grant {
             for ino in self.requested.take().unwrap_or_default() {
@@ -286,7 +302,8 @@ impl Holder {
     ) {
         let valid_until = sent.since_boot + SHADOW_VALID_TIME;
         let time_max = status.clock.after(AHEAD_NS_MAX);
-        // A leader of an earlier release reads its clock only once.
+        // The leader reads its clock when it stamps the entry, and again when it answers. A leader of an earlier
+        // release sends only the first reading.
         let answered = status.answered.unwrap_or(status.clock);
         let clock = LeaderClock::measured(sent.at, status.clock, answered, now);
 
@@ -307,8 +324,8 @@ impl Holder {
         delegation.shadow.take(status);
     }
 
-    /// End the delegation, if there is one, and stop asking for grants for a while. The commands that wait for a grant
-    /// then become synchronous. Only the first recall of a delegation counts.
+    /// Handle a recall: end the delegation, if there is one, and stop asking for grants for a while. The commands that
+    /// wait for a grant are then sent directly. Further recalls of the same delegation are ignored.
     pub fn recall(&mut self, cause: Cause, now: Instant) {
         if let Some(delegation) = &mut self.delegation {
             if delegation.is_recalled {
@@ -318,7 +335,8 @@ impl Holder {
             delegation.end();
             self.recalls += 1;
         }
-        // If the other client needs an inode that is not borrowed, that inode is a directory above the borrowed ones.
+        // A command on a whole tree also conflicts with the borrowed inodes inside that tree. So if the recall names an
+        // inode that is not borrowed, that inode is a directory above the borrowed ones.
         let is_above = matches!(cause, Cause::Inode(ino) if !self.holds(ino));
         self.policy.note_recall(cause, is_above, now);
         self.wanted = None;

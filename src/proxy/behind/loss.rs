@@ -1,11 +1,11 @@
 //! What a client does when the cluster accepts no more of its queue.
 //!
 //! For example, a mount is cut off for so long that its session ends, with 20 changes still queued. Their system calls
-//! have succeeded long ago, but the changes are now *lost*. The client drops the queue and the shadow, and reports the
-//! loss to the cluster in a new session.
+//! have succeeded long ago, but the changes are now *lost*. The client drops the queue, and also the *shadow*, its
+//! in-memory copy of the delegated inodes. Then it reports the loss to the cluster in a new session.
 //!
-//! * The queue is never sent again in a new session. Other clients may have read the files meanwhile, and reads leave
-//!   no trace.
+//! * The queue is never sent again in a new session. The delegation has ended with the old session, so other clients
+//!   may already have read the files without these changes. Reads leave no trace, so nobody can rule that out.
 //! * The client continues, but a program must not build on changes that nobody else will see. So the changes and syncs
 //!   of the affected programs fail. Only the front end can tell its [programs](super::Programs) apart.
 
@@ -24,15 +24,17 @@ use std::time::{Duration, Instant};
 const REPORT_TIME: Duration = Duration::from_secs(10);
 
 impl WriteBehindClient {
-    /// Fail if the caller may have lost changes. Otherwise, return [`Holder::lost`] as of this check. If that number
-    /// rises, the caller must be checked again.
+    /// Fail if the calling program may have lost changes. Otherwise, return how many changes this client has lost so
+    /// far. If [`Holder::lost_changes`] later differs from that number, there was a new loss, and the check must be
+    /// repeated.
     pub(super) async fn check_caller(&self) -> Result<usize, Failure> {
-        let lost = self.holder.lock().lost;
+        let lost = self.holder.lock().lost_changes;
         let has_lost = match (self.programs.get(), caller::thread()) {
             (Some(programs), Some(thread)) => programs.has_lost(thread).await,
-            // Without a thread, the command writes mapped pages back. Changes of mapped files are never queued.
+            // A command without a calling thread writes the pages of a mapped file back. Changes of mapped files are
+            // never queued, and so cannot have been lost.
             (Some(_), None) => false,
-            // All callers count as one program.
+            // The front end cannot tell programs apart, so any loss affects all callers.
             (None, _) => lost > 0,
         };
         if has_lost { Err(Failure::Stopped("queued changes are lost".into())) } else { Ok(lost) }
@@ -41,11 +43,12 @@ impl WriteBehindClient {
     /// Drop the queue and the delegation, and report what is lost. `why` is the cause, for the error message.
     pub(super) fn give_up(&self, holder: &mut Holder, why: &str) {
         let changed = holder.queue.changed_inodes();
-        // A queue with only locks and closes has changed no inode, and counts as no loss.
+        // A queue with only locks and closes has changed no inode, and counts as no loss. `LossIgnored` is a deliberate
+        // bug that the tests must find: programs go on as if nothing were lost.
         let is_loss = !changed.is_empty() && !bugs::is_enabled(Bug::LossIgnored);
         let changes = if is_loss { holder.queue.changes } else { 0 };
         if is_loss {
-            holder.lost += changes;
+            holder.lost_changes += changes;
             tracing::error!(
                 "up to {changes} changes are lost, the last ones that programs have made, because {why}; restart those \
                  programs, and repeat their work. `keelfs status` names the files"
@@ -56,11 +59,15 @@ impl WriteBehindClient {
             }
         }
 
+        // The cache need no longer wait for the unsent changes. The front end must drop all that it has cached, because
+        // answers of the shadow may show the lost changes.
         let touched = holder.clear();
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(touched);
-            cache.report_borrowed(None);
+            cache.invalidate_shadow_answers(None);
         }
+
+        // A proxy that is closing opens no new session, and so cannot report.
         if !holder.is_closing {
             let session = self.shared.client.holder_session();
             tokio::spawn(report(Arc::downgrade(&self.shared), session, changes as u32));

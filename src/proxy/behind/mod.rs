@@ -13,12 +13,14 @@
 //! 4. Another client lists the directory. Its node *recalls* the delegation, and waits. The sender sends the rest of
 //!    the queue, and then the *return*, which gives all inodes back ([`holder`]).
 //!
+//! What a call of a program waits for depends on whether it needs the queued changes to be in the cluster:
+//!
 //! | a call | waits for |
 //! |---|---|
 //! | a change or a query that the shadow can answer | nothing, unless the delegation is being returned |
-//! | a read of bytes within the file, which no queued change alters | nothing |
-//! | any other read of contents, or another listing | the queued changes of that inode |
-//! | `sync`, a synchronous command, a query for what only the cluster computes | all queued changes |
+//! | a read of existing bytes that no queued change alters | no queued change |
+//! | any other read of a file, or a listing that the shadow cannot answer | the queued changes of that inode |
+//! | `sync`, a synchronous command, or a query whose answer may depend on any change | all queued changes |
 //!
 //! Invariant: the cluster always has a prefix of the changes that have completed in this client. [`loss`] says what
 //! happens if the rest cannot be sent.

@@ -1,16 +1,21 @@
-//! When a client asks for a grant, and for which inodes. This decides only the speed.
+//! When a client with write-behind borrows inodes, and which ones. This affects only the speed, not the results.
+//!
+//! A client can queue a change only after a log entry, the *grant*, has delegated the inodes to it. Otherwise the
+//! change is *synchronous*: it waits for the cluster. Another client that needs a borrowed inode *recalls* the
+//! delegation, and waits until the client has sent its queue and returned the inodes.
 //!
 //! A grant costs a round of replication, makes other clients wait, and puts the queued changes at risk of a loss. So a
 //! client borrows only if all of this holds:
 //!
-//! * The client is *busy*. Each change earns it some *credit*, a time that runs down during the program's own pauses.
-//!   For example, a logger that writes every 20 ms gains 30 ms with each line, and is soon busy. A logger that writes
-//!   every 200 ms never is.
+//! * The client is *busy*: it has enough *credit*. Each change earns 50 ms of credit, and the time between two changes
+//!   uses credit up. For example, a logger that writes every 20 ms gains 30 ms with each line, and is soon busy. A
+//!   logger that writes every 200 ms never is.
 //! * Its last few changes in a row, the *streak*, could all have been queued.
 //! * No other client has needed the inodes recently. An inode that was recalled or not granted is *paused* for a while.
 //! * The client is not *suspended*: after a recall, it borrows nothing at all for a moment.
 //!
-//! A recurring [burst](super::bursts) is exempt from the first two conditions.
+//! The first two conditions are waived for a short [burst](super::bursts) of changes, if borrowing would have saved
+//! time in the previous burst at the same inode.
 
 use super::bursts::Bursts;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
@@ -18,8 +23,8 @@ use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A client borrows only after so many changes in a row that could have been queued. So grants that do not pay add at
-/// most a fifth to its rounds of replication.
+/// A client borrows only after so many changes in a row that could have been queued. Each of them has taken a round of
+/// replication. So grants that turn out to be useless add at most a fifth to the client's rounds.
 const STREAK: u32 = 4;
 /// The credit that each change earns. So a client with twenty changes a second, or fewer, never becomes busy.
 const CHANGE_CREDIT: Duration = Duration::from_millis(50);
@@ -30,10 +35,12 @@ const SYNC_COST: Duration = Duration::from_millis(70);
 const BUSY_CREDIT: Duration = Duration::from_millis(160);
 /// A client is idle when it has not been busy for this time. It is also the highest credit.
 pub const IDLE_TIME: Duration = Duration::from_millis(500);
-/// The first pause of an inode. Each further pause that follows soon is twice as long, up to the longest.
+/// The length of an inode's first pause. A pause that begins within `PAUSE_MAX` after the previous one has ended is
+/// twice as long as that one, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The shortest suspension after a recall. The client that waits may have to recall other holders too.
+/// The shortest suspension after a recall. The recalling client may have to wait for the delegations of further clients
+/// too, and this client must not borrow the inodes again meanwhile.
 const YIELD_TIME: Duration = Duration::from_millis(100);
 /// The most paused inodes that are remembered.
 const PAUSES_MAX: usize = 16_384;
@@ -130,6 +137,7 @@ impl Policy {
     pub fn note_change(&mut self, reason: Option<Reason>, now: Instant) {
         let gap = self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
 
+        // A change that was synchronous only because the client is idle could have been queued too.
         let could_be_queued = matches!(reason, None | Some(Reason::Idle));
         if could_be_queued {
             let streak_before = if gap > IDLE_TIME { 0 } else { self.streak };
@@ -148,6 +156,7 @@ impl Policy {
         }
     }
 
+    /// Note an `fsync` or a similar call, which waits for the cluster in spite of any grant.
     pub fn note_sync(&mut self, now: Instant) {
         self.bursts.spoil(now);
         if self.has_changed_since_sync {
@@ -194,7 +203,8 @@ impl Policy {
         Ok(())
     }
 
-    /// An idle client borrows only for a burst that is expected to pay.
+    /// An idle client borrows only for a burst that is expected to save time. The first inode begins a burst unless one
+    /// is running, and all inodes count as used by that burst.
     fn may_ask_while_idle(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
         for ino in inodes {
             self.bursts.begin(*ino, now);
@@ -226,8 +236,8 @@ impl Policy {
         let (length, reason) = match cause {
             Cause::Inode(ino) => {
                 let pause = self.pause(ino, now);
-                // Any grant below that directory would block the directory again. So the suspension lasts as long as
-                // the directory's pause.
+                // If the other client needs a directory above the borrowed inodes, a grant of any inode below that
+                // directory would block that client again. So then nothing is borrowed during the directory's pause.
                 let length = if is_above { pause } else { YIELD_TIME };
                 (length, Reason::Shared)
             }
@@ -247,7 +257,7 @@ impl Policy {
     }
 
     /// The files that were recently listed together with this file, and their directory: `rm -r` and `chown -R` change
-    /// them next. The list is empty if one of them is paused.
+    /// them next. The list is empty if one of them is paused. A listing counts as recent for `PAUSE_MAX`.
     pub fn listed_with(&self, ino: Ino, now: Instant) -> &[Ino] {
         let mut recent = self.pages.iter().take_while(|page| now < page.listed + PAUSE_MAX);
         let Some(page) = recent.find(|page| page.has_file(ino)) else { return &[] };

@@ -1,4 +1,9 @@
-//! What a front end knows of its callers, for the [rules after a loss](super::loss).
+//! How write-behind learns from a front end which programs have lost changes.
+//!
+//! With write-behind, a change completes when it is queued, and is *durable* only when the cluster has confirmed it. If
+//! the session ends in between, the change is *lost*, and the later changes of its program
+//! [must fail](super::loss). The proxy sees only threads. The front end, such as a mount, knows to which program each
+//! thread belongs.
 
 use futures_util::future::BoxFuture;
 use keelfs_fs::Ino;
@@ -12,10 +17,11 @@ pub trait Programs: Send + Sync {
     fn note_queued(&self, thread: u32);
     /// All changes so far are durable.
     fn note_durable(&self);
-    /// All changes so far are durable, except at most so many of the latest ones.
+    /// All changes so far are durable, except possibly the last `_latest` ones.
     fn note_durable_except(&self, _latest: usize) {}
-    /// The queue was given up, so the changes that are not durable may be lost. They have changed the inodes `changed`.
-    /// The attributes of the `borrowed` inodes may now go back to older values.
+    /// The queue was given up, so the changes that are not durable may be lost. `changed` are the inodes that these
+    /// changes have modified. `borrowed` are all inodes that were delegated to this client: their attributes came from
+    /// memory until now, and may go back to older values.
     fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]);
     /// The proxy is closed, and its last changes are durable.
     fn note_closed(&self);

@@ -1,9 +1,12 @@
 //! The queue of write-behind: the entries that the cluster has not confirmed yet.
 //!
-//! An entry is a grant, the return, or a list of changes, and becomes one log entry. A request carries one or more
-//! entries, a [`Batch`]. For example, a program creates a file, writes to it twice, and then writes to a second file.
-//! The first three changes share an entry, and the two writes even become one if they are adjacent. The last write
-//! begins a new entry, because a version is a log index, and so one entry can give a new version to only one file.
+//! An entry becomes one log entry, and is one of three things: a *grant*, which asks the cluster to delegate inodes to
+//! this client; a list of changes to such inodes; or the *return*, which gives the inodes back. A request carries one
+//! or more entries, a [`Batch`].
+//!
+//! For example, a program creates a file, writes to it twice, and then writes to a second file. The first three changes
+//! share an entry, and the two writes even become one if they are adjacent. The last write begins a new entry: a
+//! written file gets the index of the log entry as its version, and no two files may have the same version.
 //!
 //! Invariants:
 //!
@@ -23,22 +26,25 @@ use std::time::Duration;
 
 /// The most entries in one request.
 const BATCH_ENTRIES_MAX: usize = 256;
-/// The most bytes of encoded commands in one entry, and in one request. For data, both have the limit `BODY_BYTES_MAX`.
+/// The most bytes of encoded commands in one entry, and also in one request. Their data has a separate limit,
+/// `BODY_BYTES_MAX`.
 const HEADER_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4 * 3;
 /// The bytes that an encoded change needs in addition to its command.
 const CHANGE_BYTES: usize = 64;
 /// The cluster is assumed to accept at least so many bytes a second.
 const RATE_MIN: usize = 256 << 10;
-/// Below this rate the link is the limit, and several requests in flight would only delay each other.
+/// Below this rate, in bytes a second, the network is the limit, and several requests in flight would only delay each
+/// other.
 const STREAM_RATE_MIN: usize = 4 << 20;
-/// Only a request that takes this long can lower the estimated rate. A quicker one may just have been small.
+/// Only a request that takes this long can lower the estimated rate. A quicker request may show a low rate just because
+/// it had few bytes.
 const SLOW_TIME: Duration = Duration::from_millis(200);
 
 /// The unsent entries, and a summary of all unconfirmed ones. The sender keeps the entries that are in flight.
 #[derive(Default)]
 pub struct Queue {
     unsent: VecDeque<(Queued, Payload)>,
-    /// The number of the last entry.
+    /// The number of the last entry. Entries are numbered from 1, so here and below 0 means that there is none.
     last: u64,
     /// The number of the last entry with changes.
     pub last_change: u64,
@@ -65,7 +71,8 @@ pub struct AlteredBytes {
 }
 
 impl AlteredBytes {
-    /// `reply` is the shadow's reply to the command. Any command but a write or an append may alter the whole file.
+    /// `reply` is what the client's in-memory state has replied to the command. For an append, only the new size in
+    /// that reply tells the offset. Any command but a write or an append may alter the whole file.
     pub fn new(file: Ino, command: &Command, reply: &Reply) -> AlteredBytes {
         let bytes = match (command, reply) {
             (Command::Write { offset, length, .. }, _) => *offset..offset + u64::from(*length),
@@ -124,10 +131,10 @@ impl Queue {
         !self.unsent.is_empty()
     }
 
-    /// Whether another change may be queued. The queue holds only what can be sent in about a second, so that a recall
-    /// is answered in time even on a slow network.
+    /// Whether another change may be queued. Another client that needs a delegated inode waits until the whole queue is
+    /// sent. So the queue holds only what can be sent in about a second, even on a slow network.
     pub fn has_space(&self) -> bool {
-        // The next change may be as large as a whole command with its body.
+        // The next change may be as large as a whole command with its body, and must still fit below `QUEUE_BYTES_MAX`.
         let bytes_max = self.rate.clamp(RATE_MIN, QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX);
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
     }
@@ -159,12 +166,13 @@ impl Queue {
     }
 
     /// The number of the last unconfirmed entry that changes this inode; 0: there is none.
-    pub fn last_of(&self, ino: Ino) -> u64 {
+    pub fn last_entry_changing(&self, ino: Ino) -> u64 {
         self.changed.get(&ino).copied().unwrap_or(0)
     }
 
     /// Whether an unconfirmed change may alter any of these bytes.
     pub fn alters(&self, range: FileRange) -> bool {
+        // `ReadPassesWrite` is a deliberate bug that the tests must find: only the first byte of a read is checked.
         let end = if bugs::is_enabled(Bug::ReadPassesWrite) { range.offset + 1 } else { range.end() };
         let mut of_file = self.altered.iter().filter(|(_, altered)| altered.file == range.ino);
         of_file.any(|(_, AlteredBytes { bytes, .. })| bytes.start < end && range.offset < bytes.end)
@@ -186,7 +194,8 @@ impl Queue {
             self.push(QueuedStep::Changes(Vec::new()));
         }
 
-        // Record which reads must wait for this entry. The change of a name counts as a change of its directory.
+        // Record what this entry changes, so that reads of it can wait for the entry. The change of a name counts as a
+        // change of its directory. `change.made` is the inode that the change creates, if any.
         let touched_inodes = more.touched.iter().map(|touch| match touch.object() {
             Object::Inode(ino) | Object::Name(ino, _) => ino,
         });
@@ -201,6 +210,7 @@ impl Queue {
         self.changes += 1;
         self.bytes += more.bytes();
 
+        // By now the last entry is an unsent list of changes, so this pattern always matches.
         if let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back_mut() {
             payload.add(more);
             let is_merged = match changes.last_mut() {
@@ -238,6 +248,7 @@ impl Queue {
     /// Record that the cluster has confirmed the entries up to the number `through`. `payload` is that of their
     /// request, which `took` this long.
     pub fn confirm(&mut self, through: u64, payload: &Payload, took: Duration) {
+        // Bytes a second. The added millisecond avoids a division by zero.
         let rate = payload.bytes() * 1000 / (took.as_millis() as usize + 1);
         self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
 
@@ -259,8 +270,8 @@ impl Queue {
     }
 }
 
-/// Extend the write `last` by the write `next`, if that continues it. Returns whether it did. Each write makes an
-/// extent, and each extent takes memory on all nodes.
+/// Extend the write `last` by the write `next`, if `next` continues it. Returns whether the two were merged. Merging
+/// saves memory on all nodes, because each write makes an extent.
 fn merge_writes(last: &mut Change, next: &Change) -> bool {
     if last.credentials != next.credentials || next.command.body_length() == 0 {
         return false;

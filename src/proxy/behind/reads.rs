@@ -1,12 +1,15 @@
 //! How a client reads its own queued changes.
 //!
+//! With write-behind, a client *borrows* inodes under a delegation. It applies its changes to the *shadow*, a state in
+//! memory with copies of these inodes, and queues the changes for the cluster. [`Holder`] has the shadow and the queue.
+//!
 //! The cluster lacks the queued changes, but a program must see them. For example, a program has appended to a borrowed
 //! file. `stat` gets the new size from the shadow at once. The shadow has no contents, so a `read` of the new bytes
 //! first waits until the cluster has confirmed the append.
 //!
-//! The shadow answers what it can, but only while its delegation is usable: afterwards, other clients may have changed
-//! the inodes. Any other query goes to the cluster, once the cluster has the queued changes on which the answer
-//! depends.
+//! The shadow answers what it can, but only while its delegation is *usable*: until the delegation runs out, or the
+//! client begins to return the inodes. Afterwards, other clients may have changed the inodes. Any other query goes to
+//! the cluster, once the cluster has the queued changes on which the answer depends.
 //!
 //! The shadow does not know all names of a borrowed directory. So when the cluster says that a name does not exist
 //! there, the shadow remembers that, and can then create the name without another lookup.
@@ -23,7 +26,8 @@ enum Source {
     /// The shadow, with this answer.
     Shadow(Result<Answer, Refusal>),
     Cluster {
-        /// For a lookup in a borrowed directory: the id of the delegation.
+        /// For a lookup in a borrowed directory: the id of the delegation. It tells later whether the directory has
+        /// stayed borrowed during the lookup.
         parent_held_in: Option<LogIndex>,
     },
 }
@@ -40,7 +44,7 @@ impl WriteBehindClient {
             return Some(answer);
         }
         let answer = from_cache()?;
-        // The holder has been locked all the time.
+        // `holder` has been locked since before the cache was asked, so the delegation cannot have changed.
         let is_same_delegation = true;
         note_answer(&mut holder, query, answer.as_ref(), is_same_delegation);
         Some(answer)
@@ -66,8 +70,9 @@ impl WriteBehindClient {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match (self.query_once(&query, &cluster, deadline).await?, &query) {
-            // The attributes of the parent may lack queued changes, so ask for them again. Its inode number is right,
-            // because the move of a directory is never queued.
+            // A `Parent` query waits only for the queued changes of the child, so the parent's attributes in its answer
+            // may be stale. Ask for them again by the parent's inode number. That number is right, because the move of
+            // a directory is never queued.
             (Answer::Attributes(parent), Query::Parent { .. }) => {
                 self.query_once(&Query::Attributes { ino: parent.ino }, &cluster, deadline).await
             }
@@ -75,6 +80,7 @@ impl WriteBehindClient {
         }
     }
 
+    /// Ask the shadow. If it has no answer, wait until the cluster has the changes that matter, and ask the cluster.
     async fn query_once<'a>(
         &self,
         query: &Query,
@@ -100,27 +106,30 @@ impl WriteBehindClient {
         answer
     }
 
-    /// Whether a read may go ahead although its file has queued changes, because none of them alters these bytes. A
-    /// change that is queued later is concurrent with the read, and so need not be visible.
+    /// Whether the file has queued changes, but a read need not wait for them, because none of them alters these bytes.
+    /// A change that is queued after this check is concurrent with the read, and so need not be visible.
     pub fn may_pass_queue(&self, range: FileRange) -> bool {
         let queue = &self.holder.lock().queue;
-        // An empty read must wait: it overlaps no change, not even the creation of its file. So must a read that takes
-        // several responses: it would begin again whenever the cluster applies an entry for the file.
+        // Two kinds of reads must wait anyway. An empty read overlaps no change, so the test below would miss that even
+        // the creation of its file is still queued. And a read that takes several responses must get them all from one
+        // version, so it would begin again whenever the cluster applies a queued change of the file.
         let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
-        let has_queued_changes = queue.last_of(range.ino) > 0;
+        let has_queued_changes = queue.last_entry_changing(range.ino) > 0;
         has_usual_length && has_queued_changes && !queue.alters(range)
     }
 
     /// Wait until the cluster has the queued changes of this inode.
-    pub async fn before_read(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
-        let entry = self.holder.lock().queue.last_of(ino);
+    pub async fn wait_for_changes_of(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
+        let entry = self.holder.lock().queue.last_entry_changing(ino);
         self.wait_confirmed(entry, deadline).await
     }
 
+    /// Note that a program has got these attributes, so that its later changes get later times.
     pub fn note_seen(&self, inode: &Attributes) {
         self.holder.lock().note_seen(inode);
     }
 
+    /// Note that a program has listed these entries. That helps to predict which inodes to borrow.
     pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
         let now = Instant::now();
         let mut holder = self.holder.lock();
@@ -129,8 +138,8 @@ impl WriteBehindClient {
     }
 }
 
-/// Who answers this query. `None`: the shadow has the answer, but is no longer usable. The query must wait for the
-/// return, and then goes to the cluster.
+/// Who answers this query. `None`: the shadow has an answer, but its delegation is no longer usable. The query must
+/// wait until the inodes are returned, and then goes to the cluster.
 fn source(holder: &Holder, query: &Query) -> Option<Source> {
     if let Some(delegation) = &holder.delegation
         && let Some(answer) = delegation.shadow.answer(query)
@@ -146,13 +155,16 @@ fn delegation_of_parent(holder: &Holder, query: &Query) -> Option<LogIndex> {
     holder.usable_for(*parent)
 }
 
-/// The number of the queued entry that the cluster must have before it answers this query; 0: none. The shadow has no
-/// answer to the query.
+/// For a query that the shadow cannot answer: the number of the last entry of the queue that the cluster must have
+/// before it answers. Entries are numbered from 1, so 0 means that the query waits for nothing.
 fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
     match query {
-        Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => holder.queue.last_of(*ino),
+        Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => {
+            holder.queue.last_entry_changing(*ino)
+        }
+        // For a borrowed inode, the shadow answers all of the following queries. So the inode here is not borrowed, and
+        // has no queued changes. The exception is a virtual attribute, which only the cluster computes.
         Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => 0,
-        // The shadow answers these queries for its own inodes. So this one is about an inode without queued changes.
         Query::Lookup { .. }
         | Query::Attributes { .. }
         | Query::ReadLink { .. }
@@ -165,11 +177,12 @@ fn entry_needed_by(holder: &Holder, query: &Query) -> u64 {
     }
 }
 
-/// Learn from an answer of the cluster: which times the program has seen, or that a name in a borrowed directory is
-/// free.
+/// Remember two things from an answer of the cluster: the file times that the program has now seen, and that a name
+/// in a borrowed directory does not exist.
 ///
-/// `is_same_delegation`: if the directory of a lookup is borrowed now, it has been borrowed since the lookup began.
-/// Otherwise another client may have created the name in between.
+/// The second is certain only if the directory was borrowed during the whole lookup, because otherwise another client
+/// may have created the name meanwhile. `is_same_delegation` says that the directory's delegation has not changed since
+/// the lookup began.
 fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_delegation: bool) {
     match (query, answer) {
         (_, Ok(Answer::Attributes(found))) => holder.note_seen(found),

@@ -1,16 +1,22 @@
 //! The sender: the task that sends the queue, until the cluster has it or the session has ended.
 //!
+//! With write-behind, the cluster delegates inodes to a client, their *holder*. The holder changes in-memory copies of
+//! them, the *shadow*, and queues the changes. The queue has numbered entries of three kinds: a *grant* asks for
+//! inodes, a list of changes modifies them, and the *return* gives them all back.
+//!
 //! The sender gathers changes for a moment, unless somebody waits for them. Then it sends the next entries in a `Flush`
-//! request, and passes the status to the [holder](super::holder). If it holds a delegation but has nothing to send, it
-//! asks its node whether the delegation was recalled, because a node cannot call a client.
+//! request. The response is the *status* of the delegation, which also tells whether another client has *recalled* the
+//! delegation, that is, waits for the return. A node cannot call a client. So a sender that has a delegation, but
+//! nothing to send, asks its node for the status.
 //!
 //! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
 //! the network and the disks work at the same time. For example, the requests 1 to 4 are in flight, and request 2 is
 //! lost. The cluster refuses 3 and 4, because their entries have overtaken earlier ones. The sender then repeats 2, 3
 //! and 4, one after the other.
 //!
-//! The sender never waits for a synchronous command. Such a command may be waiting for another holder, so two holders
-//! could otherwise deadlock.
+//! The sender never waits for a command that bypasses the queue. Such a command may need an inode of another holder,
+//! and so wait for that holder's return. If two holders did that to each other, and each sender waited for its command,
+//! neither return would ever be sent.
 
 use super::calls::WriteBehindClient;
 use super::holder::SendTime;
@@ -71,9 +77,10 @@ pub async fn run(behind: Weak<WriteBehindClient>) {
     // delegations.
     let mut session = None;
     while let Some(behind) = behind.upgrade().filter(|behind| !behind.is_closed()) {
+        // `is_idle` is evaluated again after the pause, during which a call may have brought work.
         let is_idle = || behind.holder.lock().is_idle();
         let pause = if is_idle() { IDLE_TIME } else { GATHER_TIME };
-        let _ = timeout(pause, behind.urgent.notified()).await;
+        let _ = timeout(pause, behind.wake_sender.notified()).await;
         if is_idle() {
             continue;
         }
@@ -103,8 +110,9 @@ impl WriteBehindClient {
     async fn session_for_grant(&self) -> Option<Arc<Session>> {
         let session = self.shared.current.session(Instant::now() + FLUSH_TRY_TIME).await.ok()?;
 
-        // A queued entry cannot be taken back. So before the very first grant, an empty request tests whether all nodes
-        // know delegations.
+        // Until all nodes are upgraded, the cluster refuses grants. But an entry cannot be taken back once it is in the
+        // queue. So before this proxy's first grant, an empty request tests whether the cluster supports delegations.
+        // `holder_session` is 0 until that test has succeeded.
         let is_first_grant = self.shared.client.holder_session() == SessionId(0);
         if is_first_grant {
             let tested = self.ask_about_delegation(&session).await;
@@ -112,7 +120,7 @@ impl WriteBehindClient {
                 if failure == Failure::Refused(Refusal::Unsupported) {
                     self.warnings.warn("upgrade", "write-behind has no effect until all nodes run this release");
                 }
-                // This makes the commands synchronous for a while.
+                // Act as after a recall: for a while, commands ask for no grant, and bypass the queue.
                 self.holder.lock().recall(Cause::Upgrade, Instant::now());
                 return None;
             }
@@ -136,31 +144,35 @@ impl WriteBehindClient {
             return self.poll_for_recall(session).await;
         }
         if first.flush.entries.iter().any(|entry| entry.step == QueuedStep::Return) {
-            self.before_return();
+            self.invalidate_before_return();
         }
 
         let unconfirmed = self.stream(session, first).await;
         for request in unconfirmed {
             let result = self.repeat(&request).await;
-            self.finish(session, request, result);
+            self.apply_answer(session, request, result);
         }
     }
 
-    /// Make the front end drop what the shadow has answered. Those answers depend only on the numbers of their inodes.
-    /// But after the return, another client can change an inode with a command that touches only its name.
-    fn before_return(&self) {
+    /// Make the front end, such as a mount's kernel, drop what the shadow has answered.
+    ///
+    /// The front end drops such an answer only when its inode is reported as changed. After the return, another client
+    /// can change the inode by a command that is reported only by the inode's name, such as an unlink. The answer would
+    /// then stay in use.
+    fn invalidate_before_return(&self) {
         let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
         if let Some(cache) = self.shared.cache.get() {
-            cache.report_borrowed(held);
+            cache.invalidate_shadow_answers(held);
         }
     }
 
     /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
     /// try that fails, and returns that request and the later ones, which must all be repeated.
     async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // A status describes the state after all entries that have arrived, even those of later requests. So a request
-        // with a grant or the return travels alone.
+        // A status describes the delegation after all entries that have arrived, even those of later requests. The
+        // status for a grant or the return must show the effect of exactly that request, so nothing is sent behind it.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
+        // `tries` has one future for each request of `in_flight`, in the same order.
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
         let mut in_flight = VecDeque::from([first]);
         while !in_flight.is_empty() {
@@ -172,27 +184,30 @@ impl WriteBehindClient {
             }
 
             // Wait for the oldest try, or for enough data for another request.
-            let tried = tokio::select! {
+            let oldest_try = tokio::select! {
                 biased;
-                tried = tries.next() => tried.flatten(),
-                () = self.filled.notified() => continue,
+                oldest_try = tries.next() => oldest_try,
+                () = self.request_filled.notified() => continue,
             };
-            let Some(result) = tried else { break };
+            let Some(final_answer) = oldest_try else { break };
+            // A try without a final answer has failed.
+            let Some(result) = final_answer else { break };
             if let Some(oldest) = in_flight.pop_front() {
-                self.finish(session, oldest, result);
+                self.apply_answer(session, oldest, result);
             }
         }
         in_flight
     }
 
-    /// Take the final answer to the oldest request in flight, and wake the calls that wait.
-    fn finish(&self, session: &Session, request: PendingFlush, result: FlushResult) {
+    /// Apply the final answer to the oldest request in flight, and wake the calls that wait.
+    fn apply_answer(&self, session: &Session, request: PendingFlush, result: FlushResult) {
         let PendingFlush { flush, payload, sent, .. } = request;
         let last = flush.entries.last().map_or(0, |entry| entry.number);
         let received = Instant::now();
         let mut holder = self.holder.lock();
 
-        // The queue may have been given up meanwhile: by closing, or after the refusal of an earlier request.
+        // The queue may have been given up meanwhile: by closing, or after the refusal of an earlier request. All its
+        // entries then count as confirmed, and this answer no longer matters.
         let was_given_up = holder.queue.confirmed >= last;
         match result {
             _ if was_given_up => {}
@@ -202,9 +217,10 @@ impl WriteBehindClient {
                 self.report_durable(&holder.queue);
             }
             Err(refusal) => {
-                // After a defect, the session still lives in the cluster. The client abandons it anyway: it can queue
-                // nothing more, and may lack locks that programs count on.
-                self.shared.current.ended(session, self.shared.opens.lock().len());
+                // Either the session has ended, or the cluster has refused an entry because of a defect. In the second
+                // case the session still lives, but the client treats it as ended too: the session can queue nothing
+                // more, and may lack locks that programs count on.
+                self.shared.current.note_ended(session, self.shared.opens.lock().len());
                 let why = match refusal {
                     Refusal::SessionEnded => "the cluster has not heard from this mount in time",
                     _ => "the cluster has refused one of them, which is a defect of keelfs",
@@ -212,14 +228,15 @@ impl WriteBehindClient {
                 self.give_up(&mut holder, why);
             }
         }
+        // The cache has used no answers about what these changes touch. It may cache such answers again now.
         if let Some(cache) = self.shared.cache.get() {
             cache.end_queued(payload.touched);
         }
 
-        // Skip the next pause if a full request or the return is waiting.
+        // Skip the sender's next pause if a full request is waiting, or if the delegation must be returned.
         let has_full_request = holder.queue.bytes >= BODY_BYTES_MAX;
         if has_full_request || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable()) {
-            self.urgent.notify_one();
+            self.wake_sender.notify_one();
         }
         self.progress.notify_waiters();
     }
@@ -235,6 +252,9 @@ impl WriteBehindClient {
     }
 
     /// Repeat a request until it has a final answer. The tries get more and more time.
+    ///
+    /// This also ends streaming for the current delegation. After each lost request, the cluster refuses the requests
+    /// behind it, and those cost the disks as much as if they had been executed.
     async fn repeat(&self, request: &PendingFlush) -> FlushResult {
         if let Some(delegation) = &mut self.holder.lock().delegation {
             delegation.may_stream = false;
@@ -251,7 +271,7 @@ impl WriteBehindClient {
     }
 
     /// Send a request, and wait for `time` plus the time for its data. `None`: the request must be repeated. The future
-    /// does not borrow the request.
+    /// has its own copy of the request, so that the caller can move the request meanwhile.
     fn try_to_deliver(
         &self,
         request: &PendingFlush,
@@ -262,6 +282,7 @@ impl WriteBehindClient {
         let body = request.body.clone();
         async move {
             let flushed = self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await;
+            // A session that is in use must not be renewed as seldom as an idle one.
             self.shared.is_active.store(true, Relaxed);
             match flushed {
                 Ok(status) => Some(Ok(status)),
@@ -272,11 +293,12 @@ impl WriteBehindClient {
         }
     }
 
-    /// Ask the node whether the delegation was recalled. This is abandoned as soon as somebody waits for the sender.
+    /// Ask the node whether the delegation was recalled. The request is abandoned as soon as a call waits for the
+    /// sender.
     async fn poll_for_recall(&self, session: &Session) {
         tokio::select! {
             biased;
-            () = self.urgent.notified() => {}
+            () = self.wake_sender.notified() => {}
             status = self.ask_about_delegation(session) => {
                 let Ok(DelegationStatus { delegation, recalled: Some(cause), .. }) = status else { return };
                 let mut holder = self.holder.lock();
@@ -287,7 +309,7 @@ impl WriteBehindClient {
                 holder.recall(cause, Instant::now());
             }
         }
-        // In both cases there is something to send, so skip the next pause.
-        self.urgent.notify_one();
+        // A call is waiting, or the delegation was recalled. Either way there is work, so skip the sender's next pause.
+        self.wake_sender.notify_one();
     }
 }

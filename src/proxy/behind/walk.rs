@@ -1,5 +1,7 @@
-//! Recognizes a program that changes a whole tree, as `rm -r` and `chown -R` do, and predicts where it goes next. This
-//! decides only the speed: one grant then serves many directories.
+//! Recognizes a program that changes a whole tree, as `rm -r` and `chown -R` do, and predicts where it goes next.
+//!
+//! With write-behind, a client must *borrow* inodes from the cluster before it can queue changes to them, and each such
+//! request takes a log entry. With a prediction, one request serves many directories. This affects only the speed.
 //!
 //! The client infers such a *walk* from the listings and the changes of the program. For example, `rm -r top` lists
 //! `top`, which has the subdirectories `a`, `b` and `c`. It lists `a`, removes the files there, and lists `b`. At the
@@ -34,7 +36,7 @@ pub struct Walk {
 /// A directory that the program has listed, and has not left yet.
 struct Level {
     directory: Ino,
-    /// The entries up to this cookie are known. The same page of a listing can be reported more than once.
+    /// The position in the listing up to which entries were counted. The same page can be reported more than once.
     cookie: u64,
     /// The subdirectories that the program has not listed yet.
     unvisited: Vec<Ino>,
@@ -62,7 +64,8 @@ impl FileCounts {
 /// What a program will probably change next.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Forecast {
-    /// The directories that the program is in. It changes each of them when it leaves it.
+    /// The directories that the program has entered and not yet left. It changes each of them when it is done with the
+    /// contents, as `rm -r` does by removing the directory.
     pub entered: Vec<Ino>,
     /// The directories whose whole trees are still to come, in reverse order: the program reaches the last one first.
     pub trees: Vec<Ino>,
@@ -71,7 +74,8 @@ pub struct Forecast {
 }
 
 impl Walk {
-    /// Note that a program has listed these entries of a directory. After a pause, that begins a new walk.
+    /// Note that a program has listed these entries of a directory. If the program has paused for `IDLE_TIME`, a new
+    /// walk begins.
     pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         if self.last_active.is_some_and(|last| now > last + IDLE_TIME) {
             self.levels.clear();
@@ -91,10 +95,12 @@ impl Walk {
     /// levels. Otherwise a new walk begins.
     fn enter(&mut self, directory: Ino) {
         let parent_depth = self.levels.iter().take(DEPTH_MAX).rposition(|level| level.unvisited.contains(&directory));
+        // Without a parent, no level remains.
         let remaining_levels = parent_depth.map_or(0, |depth| depth + 1);
         let finished = self.levels.split_off(remaining_levels);
         if let Some(parent) = self.levels.last_mut() {
             parent.unvisited.retain(|other| *other != directory);
+            // Add the files of the levels that were left to the parent's totals.
             for counts in finished.iter().flat_map(|level| [level.own, level.below]) {
                 parent.below.listed += counts.listed;
                 parent.below.changed += counts.changed;
@@ -112,9 +118,10 @@ impl Walk {
         }
     }
 
-    /// Predict what follows a change that needs these inodes. `None`: the change is no part of a walk.
+    /// Predict what follows a change, which needs the inodes `needed`. `None`: no walk is recognized yet, or the change
+    /// is not part of it, because it needs none of the listed files that are still unchanged.
     pub fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
-        // The walk begins at the highest directory in whose finished subdirectories most files were changed.
+        // Predict only below the highest directory in whose finished subdirectories most files were changed.
         let top = self.levels.iter().position(|level| level.below.are_mostly_changed())?;
         let levels = &self.levels[top..];
         let needs_listed_file = levels.iter().any(|level| needed.iter().any(|ino| level.unchanged.contains(ino)));

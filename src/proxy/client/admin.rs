@@ -1,7 +1,8 @@
 //! The requests with which `keelfs status`, `keelfs doctor` and similar tools inspect and administer a cluster.
 //!
 //! A function that takes the address of a node asks only that node, once: a tool that compares the nodes must not get
-//! the answer of another one. The other functions ask the node in use.
+//! the answer of another one. The other functions ask the *node in use*, to which the client sends all its requests,
+//! and which the client replaces by another node if it fails.
 
 use super::{Client, Retry, Route, without_unknown};
 use crate::ask::{Within, typed};
@@ -57,7 +58,8 @@ impl Client {
         self.ask_member(node, address, GetFormat {}, deadline).await
     }
 
-    /// The losses of queued changes that this member knows. `None`: it does not answer, or runs an earlier release.
+    /// The cases in which mounts with write-behind have lost queued changes, as this member knows them. `None`: it does
+    /// not answer, or runs an earlier release.
     pub async fn losses_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<fs::Loss>> {
         self.query_member(node, address, Query::Losses, deadline).await
     }
@@ -73,8 +75,8 @@ impl Client {
         self.query_member(node, address, Query::Incidents, deadline).await
     }
 
-    /// The mounts, and the changes of the last seconds. `None`: the member does not answer, runs an earlier release, or
-    /// does not allow this for the client's certificate.
+    /// The list of mounts, and the changes of the last seconds, as this member knows them. `None`: the member does not
+    /// answer, runs an earlier release, or does not allow this for the client's certificate.
     pub async fn activity_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<fs::Activity> {
         self.ask_member(node, address, GetActivity {}, deadline).await
     }
@@ -94,8 +96,9 @@ impl Client {
         self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
     }
 
-    /// The files that are open on the mounts which use this member. Takes two seconds. `None`: the member does not
-    /// answer, runs an earlier release, or does not allow this for the client's certificate.
+    /// The files that are open on the mounts which use this member. The member collects their reports for two seconds.
+    /// `None`: the member does not answer, runs an earlier release, or does not allow this for the client's
+    /// certificate.
     pub async fn open_files_at(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<OpenFiles>> {
         self.ask_member(node, address, ListOpenFiles {}, deadline).await
     }
@@ -109,7 +112,8 @@ impl Client {
         deadline: Instant,
     ) -> Option<T> {
         let request = RunQuery { query, freshness: Freshness::Nearest, wait_ms: wait_ms(deadline) };
-        let answer = self.ask_member(node, address, request, deadline).await?.ok()?;
+        let answer_or_refusal = self.ask_member(node, address, request, deadline).await?;
+        let answer = answer_or_refusal.ok()?;
         typed(answer).ok()
     }
 
@@ -129,26 +133,28 @@ impl Client {
         Some(response)
     }
 
-    /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`:
-    /// the entry was not applied in time, or the node no longer knows that hash.
+    /// The hash that the state had right after this log entry. The first node that answers waits until it has applied
+    /// the entry. `None`: the entry was not applied in time, or the node no longer knows that hash.
     pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
         self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
     }
 
     /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
     pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
+        // The check takes long, so it is not repeated once it may have started. It changes nothing, so an unknown
+        // outcome is reported like any other timeout.
         let called = self.call(None, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await;
         Ok(without_unknown(called)?.response)
     }
 
-    /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too
-    /// many passes are waiting.
+    /// Start a scrub: the node in use reads and verifies everything that it stores. Returns the number by which the
+    /// node's status names this pass; `None`: too many passes are waiting.
     pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
         self.ask(|_| StartScrub { repair }, deadline).await
     }
 
-    /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not
-    /// answer, or runs an earlier release, which does not know this request.
+    /// Have the node in use connect to this address, where a program must answer with `token`. The inner `Err` says why
+    /// that has failed. `None`: the node does not answer, or runs an earlier release, which does not know this request.
     pub async fn reaches(
         &self,
         address: &NodeAddress,

@@ -23,7 +23,8 @@ pub(crate) type Fetch = Shared<BoxFuture<'static, ()>>;
 
 /// The sequential readers of one proxy.
 pub(crate) struct ReadAhead {
-    /// The most bytes ahead of each reader. All readers together use at most a quarter of the cache.
+    /// The most bytes ahead of each reader: `AHEAD_BYTES_MAX`, or less, so that all readers together use at most a
+    /// quarter of the cache.
     bytes_max: u64,
     /// The readers, the most recently active one last.
     readers: Mutex<VecDeque<SequentialReader>>,
@@ -39,6 +40,7 @@ struct SequentialReader {
     windows: VecDeque<Window>,
 }
 
+/// A window that was requested. `start` is its offset in the file.
 struct Window {
     start: u64,
     fetch: Fetch,
@@ -57,7 +59,7 @@ impl SequentialReader {
     }
 
     /// Request the windows that are missing ahead of the reader. The reader gets no more bytes ahead than it has read
-    /// in sequence, so at most half of the work is in vain.
+    /// in sequence, so at most half of the work is in vain. For `fetch`, see [`ReadAhead::note_read`].
     fn request_windows(
         &mut self,
         file_size: u64,
@@ -72,6 +74,7 @@ impl SequentialReader {
         };
         for start in (first..end).step_by(WINDOW_BYTES as usize) {
             let started = fetch(FileRange { ino: self.ino, offset: start, length: WINDOW_BYTES as u32 });
+            // If there is nothing to wait for, the window is still recorded, so that it is not requested again.
             let done = started.unwrap_or_else(|| async {}.boxed());
             self.windows.push_back(Window { start, fetch: done.shared() });
         }
@@ -93,7 +96,7 @@ impl ReadAhead {
 
     /// Note that this range was read, and read ahead if it continues a sequence. `fetch` starts to read a window, or
     /// returns `None` if there is nothing to wait for.
-    pub(crate) fn follow(
+    pub(crate) fn note_read(
         &self,
         range: FileRange,
         file_size: u64,
@@ -103,6 +106,7 @@ impl ReadAhead {
             return;
         }
 
+        // Take out the reader that this range continues, or begin a new one. It is put back at the end of the list.
         let mut readers = self.readers.lock();
         let continued = match readers.iter().position(|reader| reader.is_continued_by(range)) {
             Some(position) => readers.remove(position),
@@ -112,6 +116,7 @@ impl ReadAhead {
         let mut reader =
             continued.unwrap_or_else(|| SequentialReader { ino, from: offset, to: offset, windows: VecDeque::new() });
 
+        // Advance the reader. A read stops at the end of the file, and one that begins beyond the end reads nothing.
         reader.to = range.end().min(file_size).max(offset);
         while reader.windows.front().is_some_and(|window| window.end() <= reader.to) {
             reader.windows.pop_front();
@@ -149,7 +154,7 @@ mod tests {
             windows.borrow_mut().push(window.offset / MIB);
             None
         };
-        reads.for_each(|read| ahead.follow(read, 40 * MIB + MIB / 2, fetch));
+        reads.for_each(|read| ahead.note_read(read, 40 * MIB + MIB / 2, fetch));
         windows.into_inner()
     }
 

@@ -8,12 +8,14 @@
 //! An invalidation only records [when objects were touched](super::changes), and does not search the cache. An outdated
 //! answer is recognized when it is next looked up, or is evicted when its memory is needed.
 //!
-//! The node does not tell the client about the client's own changes. So what they touch counts as outdated from before
-//! they are sent until after their replies ([`OwnChange`]), and their replies are never cached. Of the
-//! [contents](super::contents) of a file, an own write outdates only its range.
+//! The node sends no invalidations for the client's *own changes*, the commands that the client has sent itself. So
+//! what such a command touches counts as outdated from before it is sent until after its reply ([`OwnChange`]), and the
+//! reply is never cached. Of the [contents](super::contents) of a file, an own write outdates only its range.
 //!
-//! The front end may pass answers on to the kernel, which caches them too. So the cache reports each invalidation to
-//! the front end ([`OnDrop`]).
+//! The *front end*, such as a mount, may pass answers on to the kernel, which caches them too. So the cache reports
+//! each invalidation to the front end ([`OnDrop`]). With write-behind, the front end also gets answers that bypass this
+//! cache: they come from the *shadow*, the client's in-memory copy of the inodes that it has *borrowed* from the
+//! cluster. The cache reports the changes of those inodes too.
 
 use super::ahead::ReadAhead;
 use super::changes::{Changes, Touch};
@@ -34,8 +36,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// For every so many bytes of the cache, one object can be remembered as touched. Beyond that number of objects,
-/// everything counts as touched.
+/// The record of touched objects may hold one object for every so many bytes of the cache. When the record is full, it
+/// is emptied, and everything counts as touched.
 const BYTES_PER_TOUCHED: u64 = 1024;
 /// About how many bytes an entry of a listing needs.
 const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
@@ -65,17 +67,18 @@ pub struct Cache {
     /// Tells whether the machine has slept, which ends the lease.
     awake: Awake,
     on_drop: OnDrop,
-    /// Called after `on_drop` for the invalidations that the node sends.
+    /// Called after `on_drop`, but only for the invalidations that the node sends, and not for own changes.
     pub(crate) on_change_by_other: OnceLock<OnDrop>,
     pub(crate) delay: OnceLock<Delay>,
     /// Somebody has looked into the cache since the last call of [`Cache::take_is_used`].
     is_used: AtomicBool,
     /// Wakes the [task that gets a lease](super::lease).
-    pub(crate) wanted: Arc<Notify>,
+    pub(crate) lease_wanted: Arc<Notify>,
     pub(crate) ahead: ReadAhead,
 }
 
-/// What a cached value is about. All keys but `Answer` are for the [contents](super::contents) of files.
+/// What a cached value is about. All keys but `Answer` are for the [contents](super::contents) of files, which are
+/// cached in numbered *pieces* of a fixed size, or as single ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Key {
     /// The [`Value::Answer`] to this query.
@@ -84,16 +87,17 @@ pub(super) enum Key {
     Piece(Ino, u64),
     /// The [`Value::Bytes`] of exactly this range.
     Range(FileRange),
-    /// The [`Value::Miss`] of the last range in this piece that was fetched without the rest of the piece.
+    /// The last read that has fetched only a part of this piece ([`Value::Miss`]). A second such read may show that the
+    /// whole piece is worth fetching.
     LastMiss(Ino, u64),
-    /// The [`Value::Head`] that the last fetch from this file has returned.
+    /// The version and the size that the last fetch from this file has returned ([`Value::Head`]).
     Head(Ino),
 }
 
 /// A cached value, with what decides whether it is still valid.
 pub(super) struct Cached {
-    /// When the value was requested, in the time of [`Changes`].
-    pub(super) asked: u64,
+    /// When the value was requested. The time is a value of the counter in [`Changes`].
+    pub(super) requested_at: u64,
     pub(super) dependencies: Arc<[Object]>,
     pub(super) value: Value,
 }
@@ -117,8 +121,8 @@ pub struct Lease {
     /// From when the last renewal was requested until the lease runs out. `None`: the lease was ended.
     period: Option<Range<Instant>>,
     pub(super) changes: Changes,
-    /// The newest session, and the sequence number after that of its newest own change.
-    next_change: Option<(SessionId, Sequence)>,
+    /// The client's newest session, and the first sequence number in it that no own change has used yet.
+    next_sequence: Option<(SessionId, Sequence)>,
     /// The outcome of an own change is unknown. That change may still be executed, and the node would send no
     /// invalidation for it. So this lease must not be renewed.
     is_abandoned: bool,
@@ -140,8 +144,8 @@ pub(super) struct Weight;
 pub(crate) struct CacheFill {
     /// The node of the lease, to which the request must go.
     pub(crate) node: SocketAddr,
-    /// When the request began, in the time of [`Changes`].
-    pub(super) asked: u64,
+    /// When the request began. The time is a value of the counter in [`Changes`].
+    pub(super) requested_at: u64,
 }
 
 /// Blocks invalidations while it exists, so that a front end can pass an answer on to the kernel before it is
@@ -179,17 +183,17 @@ impl Lease {
 
     /// Whether no dependency of this value was touched since the value was requested.
     pub(super) fn is_current(&self, cached: &Cached) -> bool {
-        self.changes.are_untouched(&cached.dependencies, cached.asked)
+        self.changes.are_untouched(&cached.dependencies, cached.requested_at)
     }
 }
 
 impl OwnChange<'_> {
-    /// End the change, whose command was executed, or certainly will not be.
+    /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
     pub(crate) fn settle(mut self) {
         if !self.touches.is_empty() {
-            // The front end was told when the change began. But with write-behind, the shadow may have answered queries
-            // about these objects since then.
-            self.cache.report(&self.cache.lease.write(), &self.touches);
+            // Tell the front end a second time. Since the change began, the front end may have got new answers about
+            // these objects from the shadow, and those answers lack the change.
+            self.cache.report_own_change(&self.cache.lease.write(), &self.touches);
         }
         self.is_settled = true;
     }
@@ -202,7 +206,8 @@ impl Drop for OwnChange<'_> {
         }
         let mut lease = self.cache.lease.write();
         lease.changes.end(&self.touches);
-        // A renewal empties a full record of changes. Without a lease, no renewals come, so it is emptied here too.
+        // The record of touched objects must stay bounded. Renewals empty a full record, but a client without a lease
+        // gets no renewals. So the record is emptied here too.
         if lease.changes.is_full() {
             lease.changes.touch_all();
             (self.cache.on_drop)(None);
@@ -226,12 +231,13 @@ impl CacheGuard<'_> {
         let time = lease_left.checked_sub(KERNEL_MARGIN)?;
 
         if let Some((current, usable_time)) = borrowed {
-            // Only this client can change a borrowed inode. It reports each change, and the return, by the inode's
-            // number.
+            // Only this client can change a borrowed inode, and it names the inode to the front end at each change, and
+            // before it gives the inode back. So the inode is the only dependency.
             let dependencies = Arc::new([Object::Inode(current.ino)]);
             return (current == attributes).then(|| Validity { time: time.min(*usable_time), dependencies });
         }
 
+        // The attributes are still current if the cache would give the same answer now.
         let cached = cache.current_entry(lease, &Key::Answer(query.clone()))?;
         let is_same = matches!(&cached.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes);
         is_same.then(|| Validity { time, dependencies: cached.dependencies.clone() })
@@ -241,7 +247,7 @@ impl CacheGuard<'_> {
 impl Drop for Cache {
     fn drop(&mut self) {
         // Wake the task of the lease, which then finds the cache gone, and ends.
-        self.wanted.notify_one();
+        self.lease_wanted.notify_one();
     }
 }
 
@@ -256,14 +262,14 @@ impl Cache {
         let entries = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
         let changes = Changes::new((bytes_max / BYTES_PER_TOUCHED) as usize);
         Cache {
-            lease: RwLock::new(Lease { node: None, period: None, changes, next_change: None, is_abandoned: false }),
+            lease: RwLock::new(Lease { node: None, period: None, changes, next_sequence: None, is_abandoned: false }),
             entries,
             awake: Awake::new(),
             on_drop,
             on_change_by_other: OnceLock::new(),
             delay: OnceLock::new(),
             is_used: AtomicBool::new(false),
-            wanted: Arc::default(),
+            lease_wanted: Arc::default(),
             ahead: ReadAhead::new(bytes_max),
         }
     }
@@ -288,13 +294,14 @@ impl Cache {
             return false;
         }
 
-        // After a gap in the lease, the client may have missed invalidations. Then everything counts as touched, as it
-        // does when the record of changes is full.
+        // `objects` is what was touched, and `None` means everything. Everything also counts as touched after a gap in
+        // the lease, because the client may have missed invalidations, and when the record of touched objects is full.
         let is_unbroken = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
         let Invalidation { objects, .. } = &renewal.invalidation;
         let objects = if is_unbroken && !lease.changes.is_full() { objects.as_deref() } else { None };
         match objects {
             Some(objects) => lease.changes.touch(objects),
+            // A deliberate bug that the tests must find: answers from an earlier lease stay in use.
             None if is_new && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
             None => lease.changes.touch_all(),
         }
@@ -311,15 +318,16 @@ impl Cache {
         true
     }
 
-    /// Outdate what an own command touches, until the result is settled or dropped. Call this before sending the
-    /// request.
+    /// Outdate what an own command touches, until the returned [`OwnChange`] is settled or dropped. Call this before
+    /// sending the request.
     pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
         let following = (request.session, Sequence(request.sequence.0 + 1));
-        lease.next_change = lease.next_change.max(Some(following));
-        self.report(&lease, &touches);
+        lease.next_sequence = lease.next_sequence.max(Some(following));
+        self.report_own_change(&lease, &touches);
         lease.changes.begin(&touches);
+        // A deliberate bug that the tests must find: answers may be cached again while the command is in flight.
         if bugs::is_enabled(Bug::WriterNotInvalidated) {
             lease.changes.end(&std::mem::take(&mut touches));
         }
@@ -329,23 +337,24 @@ impl Cache {
     /// Outdate what a queued change of write-behind touches. It counts as in flight until [`Cache::end_queued`].
     pub(crate) fn begin_queued(&self, touches: &[Touch]) {
         let mut lease = self.lease.write();
-        self.report(&lease, touches);
+        self.report_own_change(&lease, touches);
         lease.changes.begin(touches);
     }
 
     /// End queued changes, which the cluster has confirmed, or which were given up.
     pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
+        // They end like any other own change, by the `drop` of an `OwnChange`.
         drop(OwnChange { cache: self, touches, is_settled: true });
     }
 
     /// Tell the front end to drop what the shadow has answered about these inodes. `None`: everything.
-    pub(crate) fn report_borrowed(&self, inodes: Option<Vec<Ino>>) {
+    pub(crate) fn invalidate_shadow_answers(&self, inodes: Option<Vec<Ino>>) {
         let objects: Option<Vec<Object>> = inodes.map(|inodes| inodes.into_iter().map(Object::Inode).collect());
         self.report_objects(&self.lease.write(), objects.as_deref());
     }
 
     /// Tell the front end of an own change.
-    fn report(&self, lease: &Lease, touches: &[Touch]) {
+    fn report_own_change(&self, lease: &Lease, touches: &[Touch]) {
         if !touches.is_empty() {
             let objects: Vec<Object> = touches.iter().map(Touch::object).collect();
             self.report_objects(lease, Some(&objects));
@@ -359,9 +368,10 @@ impl Cache {
         (self.on_drop)(objects);
     }
 
-    /// The newest session, and a sequence number from which on none of its commands has been sent yet.
-    pub(super) fn next_change(&self) -> Option<(SessionId, Sequence)> {
-        self.lease.read().next_change
+    /// The client's newest session, and the first sequence number that it has not used yet. The node is told to send no
+    /// invalidations for the commands from that number on.
+    pub(super) fn next_sequence(&self) -> Option<(SessionId, Sequence)> {
+        self.lease.read().next_sequence
     }
 
     /// End the lease, so that no cached answer is used any more.
@@ -387,9 +397,9 @@ impl Cache {
     pub(crate) fn begin_fill(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
         match lease.node {
-            Some(node) if lease.is_valid(&self.awake) => Some(CacheFill { node, asked: lease.changes.now }),
+            Some(node) if lease.is_valid(&self.awake) => Some(CacheFill { node, requested_at: lease.changes.now }),
             _ => {
-                self.wanted.notify_one();
+                self.lease_wanted.notify_one();
                 None
             }
         }
@@ -402,8 +412,8 @@ impl Cache {
             return Some(answer);
         }
         match query {
-            // If the list of an inode's extended attributes is empty, it lacks this one too. Computed attributes are
-            // the exception.
+            // If the cached list of an inode's extended attributes is empty, the requested attribute does not exist.
+            // That does not hold for virtual attributes, which nodes compute, and which are not in the list.
             Query::Xattr { ino, name } if syntax::virtual_name(name).is_none() => {
                 let names = self.current_answer(&lease, &Query::ListXattrs { ino: *ino })?;
                 (names == Ok(Answer::Bytes(Bytes::new()))).then_some(Err(Refusal::NoSuchXattr))
@@ -438,8 +448,9 @@ impl Cache {
     /// Cache an answer, if the node allows it. The answers to other queries that follow from it are cached too.
     pub(crate) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
+        // A deliberate bug that the tests must find: invalidations between the request and its answer are ignored.
         if bugs::is_enabled(Bug::KeptOvertaken) {
-            fill.asked = self.lease.read().changes.now;
+            fill.requested_at = self.lease.read().changes.now;
         }
         let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
@@ -453,7 +464,8 @@ impl Cache {
             }
             _ => {}
         }
-        let cached = Cached { asked: fill.asked, dependencies, value: Value::Answer(leased.answer.clone()) };
+        let cached =
+            Cached { requested_at: fill.requested_at, dependencies, value: Value::Answer(leased.answer.clone()) };
         self.entries.insert(Key::Answer(query.clone()), Arc::new(cached));
     }
 
@@ -468,14 +480,15 @@ impl Cache {
     /// `without_xattrs`, also cache an empty list of extended attributes.
     fn keep_attributes(
         &self,
-        CacheFill { asked, .. }: CacheFill,
+        CacheFill { requested_at, .. }: CacheFill,
         query: Query,
         attributes: Attributes,
         dependencies: &Arc<[Object]>,
         without_xattrs: &[Ino],
     ) {
-        let cached =
-            |answer| Arc::new(Cached { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(answer)) });
+        let cached = |answer| {
+            Arc::new(Cached { requested_at, dependencies: dependencies.clone(), value: Value::Answer(Ok(answer)) })
+        };
         let ino = attributes.ino;
         let found = cached(Answer::Attributes(attributes));
         self.entries.insert(Key::Answer(Query::Attributes { ino }), found.clone());
@@ -546,7 +559,7 @@ mod tests {
         const CAPACITY: u64 = 50_000;
         let cache = Cache::new(CAPACITY * ANSWER_BYTES as u64, Box::new(|_| ()));
         let value = Value::Answer(Err(Refusal::NoSuchXattr));
-        let answer = Arc::new(Cached { asked: 0, dependencies: Arc::new([]), value });
+        let answer = Arc::new(Cached { requested_at: 0, dependencies: Arc::new([]), value });
         let keys = || (0..2 * CAPACITY).map(|number| Key::Answer(Query::ListXattrs { ino: Ino(number) }));
         keys().for_each(|key| cache.entries.insert(key, answer.clone()));
         assert!(cache.entries.len() as u64 <= CAPACITY);

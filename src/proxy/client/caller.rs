@@ -3,12 +3,17 @@
 //! A command must not be sent again after its program was killed. For example, the program held a lock, and its write
 //! is being retried. Once the program is dead, another program may get the lock, and the late write would change that
 //! program's data. The front end names the caller in a task-local variable, and the client checks it before each try.
+//!
+//! Some commands have no waiting thread, such as those that write the pages of a mapped file back. For them, the front
+//! end supplies its own test instead ([`Caller::until`]).
 
 use keelfs_base::timing::CALLER_ALIVE_TIME;
 use std::time::Instant;
 
 tokio::task_local! {
+    /// Set by [`Caller::waits_for`].
     static CALLER: Caller;
+    /// Set by [`Caller::until`]. If both are set, this test decides.
     static IS_GONE: Box<dyn Fn() -> bool + Send>;
 }
 
@@ -29,7 +34,7 @@ impl Caller {
         CALLER.scope(self, work)
     }
 
-    /// Run `work`, for whose commands no thread waits. They are sent only until `is_gone` returns `true`.
+    /// Run `work`, whose commands have no waiting thread. They are sent only until `is_gone` returns `true`.
     pub fn until<F: Future>(is_gone: impl Fn() -> bool + Send + 'static, work: F) -> impl Future<Output = F::Output> {
         IS_GONE.scope(Box::new(is_gone), work)
     }

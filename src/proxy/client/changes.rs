@@ -1,5 +1,8 @@
 //! When each object was last touched, so that the [cache](super::cache) can tell whether an answer is outdated.
 //!
+//! An *object* is an inode or a name in a directory. Objects are touched in two ways: the node sends an *invalidation*
+//! for the change of another client, or this client sends a command itself, an *own change*.
+//!
 //! The times here come from a counter, which rises with each invalidation and at the end of each own change. For
 //! example, an answer about inode 5 is requested at time 10. An invalidation then touches inode 5 at time 11. The
 //! answer is outdated, even if it arrives only after that invalidation.
@@ -29,7 +32,8 @@ pub(crate) enum Touch {
 }
 
 impl Touch {
-    /// What this command touches. The list is also empty if only a node can tell that, from its state.
+    /// What this command touches. For some commands that depends on the state, which only a node has. The list is then
+    /// empty, as it is for a command that touches nothing.
     pub(crate) fn of(command: &Command) -> Vec<Touch> {
         match *command {
             Command::Write { ino, offset, length } => vec![Touch::Write(FileRange { ino, offset, length })],
@@ -75,7 +79,7 @@ impl Changes {
         }
     }
 
-    /// Whether [`Changes::touch_all`] must make room.
+    /// Whether too many times are stored. The owner must then call [`Changes::touch_all`], which drops them.
     pub(super) fn is_full(&self) -> bool {
         self.objects.last.len() + self.files.last.len() >= self.items_max
     }
@@ -123,8 +127,8 @@ impl Changes {
                 }
             }
         }
-        // If there are too many blocks, all blocks count as written. That outdates only the contents of the written
-        // files, because `is_written` looks at the file first.
+        // If too many blocks are stored, drop their times, and count all blocks as written now. Files without an own
+        // write keep their cached contents, because `is_written` checks `files` before it checks `blocks`.
         if self.blocks.last.len() >= self.items_max {
             self.blocks.change_all(self.now);
         }
@@ -133,12 +137,13 @@ impl Changes {
     /// Whether nothing has touched these objects since this time.
     pub(super) fn are_untouched(&self, objects: &[Object], since: u64) -> bool {
         let is_written = |object: &Object| matches!(object, Object::Inode(ino) if self.files.has_changed(ino, since));
-        self.are_at_most_written(objects, since) && !objects.iter().any(is_written)
+        self.are_untouched_except_by_own_writes(objects, since) && !objects.iter().any(is_written)
     }
 
     /// Whether nothing but own writes has touched these objects since this time.
-    pub(super) fn are_at_most_written(&self, objects: &[Object], since: u64) -> bool {
-        since >= self.objects.all && !objects.iter().any(|object| self.objects.has_changed(object, since))
+    pub(super) fn are_untouched_except_by_own_writes(&self, objects: &[Object], since: u64) -> bool {
+        let has_all_changed = self.objects.all_changed_at > since;
+        !has_all_changed && !objects.iter().any(|object| self.objects.has_changed(object, since))
     }
 
     pub(super) fn has_write_in_flight(&self, file: Ino) -> bool {
@@ -160,16 +165,17 @@ fn blocks(range: FileRange) -> impl Iterator<Item = Block> {
     numbers.map(move |number| (range.ino, number))
 }
 
-/// As [`blocks`], except under a deliberate bug that the tests must find.
+/// The blocks that an own write of this range outdates. `WrittenBlockKept` is a deliberate bug that the tests must
+/// find: only the first block is outdated.
 fn written_blocks(range: FileRange) -> impl Iterator<Item = Block> {
     blocks(range).take(if bugs::is_enabled(Bug::WrittenBlockKept) { 1 } else { usize::MAX })
 }
 
 /// When the items of one kind have last changed.
 struct ChangeTimes<T> {
-    /// The time at which all items count as changed.
-    all: u64,
-    /// The time of the last change of each item that has changed since `all`.
+    /// When the times of single items were last dropped. Every item counts as changed at that time.
+    all_changed_at: u64,
+    /// The time of the last change of each item that has changed since then.
     last: HashMap<T, u64>,
     /// How many own changes of each item are in flight.
     in_flight: HashMap<T, usize>,
@@ -177,17 +183,18 @@ struct ChangeTimes<T> {
 
 impl<T: Clone + Eq + Hash> ChangeTimes<T> {
     fn new() -> ChangeTimes<T> {
-        ChangeTimes { all: 0, last: HashMap::default(), in_flight: HashMap::default() }
+        ChangeTimes { all_changed_at: 0, last: HashMap::default(), in_flight: HashMap::default() }
     }
 
+    /// Whether the item has changed after the time `since`, or has an own change in flight.
     fn has_changed(&self, item: &T, since: u64) -> bool {
-        let last_change = self.last.get(item).copied().unwrap_or(self.all);
+        let last_change = self.last.get(item).copied().unwrap_or(self.all_changed_at);
         last_change > since || self.in_flight.contains_key(item)
     }
 
     fn change_all(&mut self, now: u64) {
         self.last.clear();
-        self.all = now;
+        self.all_changed_at = now;
     }
 
     fn begin(&mut self, item: T) {

@@ -1,8 +1,8 @@
 //! How a client gets events, the changes by path that `keelfs watch` prints.
 //!
 //! The client sends one request after the other, and each waits at a node until there are events. A node keeps only the
-//! latest events. So if the node in use no longer has the wanted ones, the client asks all nodes before it reports a
-//! gap.
+//! latest events, and responds with a [`Gap`] if it lacks the wanted ones. Another node may still have them, so the
+//! client asks all nodes before it passes `Gap::Gone` on to its caller.
 
 use super::{Client, Route};
 use bytes::Bytes;
@@ -12,14 +12,16 @@ use keelfs_fs::{LogIndex, Refusal, SessionId};
 use keelfs_protocol::{AwaitEvents, Events, Failure, Gap, TryError, wait_ms};
 use std::time::{Duration, Instant};
 
-/// The time of one request. A node that is silent for this long is left. A node without events responds after half of
-/// it.
+/// The time limit of one request. If a node is silent for this long, the client moves to another node. A working node
+/// that has no events responds after half of this time.
 const POLL_TIME: Duration = Duration::from_secs(3);
 
 impl Client {
     /// The events at or below a path that follow the entry `after`, without those of the session `except`. If nothing
     /// happens for a while, the list is empty. If `after` is `None`, this only returns the index of the newest entry.
-    /// Refused as `Unsupported` if all nodes run earlier releases.
+    ///
+    /// The inner `Err` says why no node has these events. The outer `Err` is a failure of the call, such as the refusal
+    /// `Unsupported` if all nodes run earlier releases.
     pub async fn events(
         &self,
         path: &Bytes,
@@ -31,6 +33,7 @@ impl Client {
         loop {
             let answer = self.ask(request, deadline.min(Instant::now() + POLL_TIME)).await;
             match answer {
+                // Only this one request has timed out, so send the next.
                 Err(Failure::NoMajority) if Instant::now() < deadline => {}
                 Ok(Err(Gap::Gone { .. })) | Err(Failure::Refused(Refusal::Unsupported)) => {
                     return self.events_of_any(request, answer).await;
@@ -40,8 +43,10 @@ impl Client {
         }
     }
 
-    /// Ask all nodes, because another node may have a longer history or a newer release than the node in use. `best`
-    /// begins as the result of that node, and is returned if no node has the events.
+    /// Ask all nodes, because another node may have a longer history or a newer release than the node in use.
+    ///
+    /// `best` is the most useful result so far, and is returned if no node has the events. The caller passes the result
+    /// of the node in use. A gap is more useful than a failure.
     async fn events_of_any(
         &self,
         request: impl Fn(u32) -> AwaitEvents,
@@ -56,17 +61,18 @@ impl Client {
             match answer {
                 Ok((Ok(events), _)) => return Ok(Ok(events)),
                 Ok((Err(gap), _)) => {
-                    // Of two nodes that have dropped the events, the one with the longer history counts.
-                    let knows_longer_history = matches!(
+                    // Of two nodes that have dropped the events, report the one whose history reaches further back.
+                    let best_reaches_as_far = matches!(
                         (gap, &best),
                         (Gap::Gone { oldest }, Ok(Err(Gap::Gone { oldest: known }))) if *known <= oldest
                     );
-                    if !knows_longer_history {
+                    if !best_reaches_as_far {
                         best = Ok(Err(gap));
                     }
                 }
                 Err(TryError::Unsupported) => {}
-                // The node that has failed may be the only upgraded one, so `Unsupported` could be wrong.
+                // So far the result is `Unsupported`, which claims that all nodes run earlier releases. But this node
+                // has not answered, and may be the only upgraded one.
                 Err(_) if best.is_err() => best = Err(Failure::NoMajority),
                 Err(_) => {}
             }

@@ -5,12 +5,13 @@
 //! the same test to the other nodes. If the node in use fails the test, the first node that has passed it is the
 //! *substitute*.
 //!
-//! A client with connections then uses the substitute for all requests. A client in the process of a node has no list
-//! of nodes, and only sends its reads to the substitute for some time: a *detour*.
+//! An ordinary client then uses the substitute for all requests. A client that runs inside the process of a node keeps
+//! that node for its commands. It sends only its reads to the substitute, and only for some time: a *detour*.
 //!
 //! Decision: the client leaves its node only if another node passes the test. So a client that reaches only one node,
-//! through a tunnel, keeps waiting. So does a client whose certificate is scoped to a directory: only the node in use
-//! knows that this client may use its deleted open files (`server/scoped.rs`).
+//! through a tunnel, keeps waiting. A client whose certificate is scoped to a directory never leaves for lag. Its
+//! deleted but still open files are no longer in that directory, and only the node in use remembers that the client may
+//! use them (`server/scoped.rs`).
 
 use super::{Client, Route, Substitute};
 use bytes::Bytes;
@@ -39,16 +40,19 @@ impl Client {
     /// substitute.
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
-        if self.scope() != b"/" {
+        let is_scoped_to_directory = self.scope() != b"/";
+        if is_scoped_to_directory {
             return pending().await;
         }
         let mut substitutes = self.inner.substitute.subscribe();
         loop {
+            // All slow reads share one test.
             let was_testing = self.inner.is_testing_lag.swap(true, SeqCst);
             if !was_testing {
-                // The test is a task of its own, so that it continues if this read ends just before it.
+                // The test is a task of its own, so that later reads benefit from it even if this read ends first.
                 tokio::spawn(self.clone().leave_if_behind(target.clone()));
             }
+            // Wait for a substitute. This read may already be going to that node, and then keeps waiting.
             let has_changed = timeout(TEST_INTERVAL, substitutes.changed()).await.is_ok();
             if has_changed
                 && let Some(substitute) = *substitutes.borrow()
@@ -75,17 +79,19 @@ impl Client {
         }
     }
 
-    /// If the client has left its preferred node some time ago, test that node, and return to it if it is up to date.
+    /// The preferred node is the first in the client's list. If the client has left that node some time ago, test it,
+    /// and return to it if it is up to date.
     pub(super) async fn test_preferred_node(&self) {
-        let Some(node) = self.inner.nodes.lock().to_test() else { return };
+        let Some(node) = self.inner.nodes.lock().preferred_due_for_test() else { return };
         let works = self.is_up_to_date(&Route::Remote(node), Instant::now() + TEST_TIME).await;
-        self.inner.nodes.lock().tested(node, works);
+        self.inner.nodes.lock().note_test_result(node, works);
     }
 
     /// Run the test, and change to a substitute if `node` fails the test and another node passes it.
     async fn leave_if_behind(self, node: Route) {
         let until = Instant::now() + TEST_TIME;
-        // Each future returns `Err` if the client is to stay, which cancels the other future.
+        // Both futures must return `Ok` for a change of the node. The first `Err` cancels the other future, so the
+        // other nodes are not asked at all if `node` passes within `SLOW_TIME`.
         let node_fails = async { if self.is_up_to_date(&node, until).await { Err(()) } else { Ok(()) } };
         let other_passes = async {
             sleep(SLOW_TIME).await;
@@ -121,14 +127,15 @@ impl Client {
         Some(self.addresses(&roster, until).await.into_values().collect())
     }
 
-    /// The test: whether the node answers a linearizable query in time. It must hear of a leader for that, and must
-    /// have applied what that leader has.
+    /// The test: whether the node answers a linearizable query in time. A node can do that only if it is in contact
+    /// with a leader, and has applied what that leader has committed. Which query is asked does not matter.
     async fn is_up_to_date(&self, node: &Route, until: Instant) -> bool {
         let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
         let answer = match *node {
             Route::Local(_) => self.try_at(node, query, &Bytes::new(), until).await,
             Route::Remote(address) => {
-                // On a slow link, the contents of files would delay the answer on any other connection.
+                // Use the connection for lease renewals, which carries no contents of files. On a slow link, those
+                // would delay the answer.
                 let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
                 self.inner.links.ask(to, query, Bytes::new(), until).await
             }

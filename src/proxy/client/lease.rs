@@ -5,8 +5,9 @@
 //! writes to a file. The node responds with the file's inode, and the client drops its answers about that file. The
 //! client's next request confirms that, and only then can the write complete.
 //!
-//! The lease ends when the node does not renew it, when the client moves to another node or is idle, and when the
-//! outcome of an own change is unknown. The cached answers are not used again after that.
+//! The lease ends when the node does not renew it, and when the client moves to another node or is idle. It also ends
+//! when the outcome of one of the client's own commands is unknown: the command may still be executed, and the node
+//! would send no invalidation for it. The cached answers are not used again after the lease has ended.
 
 use super::Client;
 use super::cache::Cache;
@@ -17,9 +18,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// Each change in the cluster waits for each lease, but a client loses its whole cache with its lease. So a client
-/// gives its lease back when it has not used its cache for `IDLE_TIME`, and has got `IDLE_INVALIDATIONS` invalidations
-/// meanwhile.
+/// An unused lease slows other clients down, because their changes wait for its invalidations. But giving it back costs
+/// the whole cache. So a client gives its lease back only when it has not used its cache for `IDLE_TIME`, and has got
+/// `IDLE_INVALIDATIONS` invalidations meanwhile.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 const IDLE_INVALIDATIONS: u32 = 100;
 /// With fewer invalidations, the lease costs only its renewals. Then the client gives it back after this idle time.
@@ -29,13 +30,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a node of an earlier release has refused the request.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
-/// Get a lease whenever one is `wanted`, and hold it. Runs until the cache is dropped.
-pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, wanted: Arc<Notify>) {
+/// Get a lease whenever `lease_wanted` is notified, and hold it. Runs until the cache is dropped.
+pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
     loop {
-        wanted.notified().await;
+        lease_wanted.notified().await;
         let Some(cache) = cache.upgrade() else { return };
         let Some(node) = client.address() else { return };
-        // Each lease has a new number, so that it does not replace what the node still knows of an earlier lease.
+        // The node knows a lease by a number that the client chooses. Each lease gets a new random number, so that it
+        // does not replace what the node still knows of an earlier lease.
         let number = uuid::Uuid::new_v4().as_u128() as u64;
         let pause = hold(&client, &cache, node, number).await;
 
@@ -49,11 +51,13 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, wanted: Arc<Not
 
 /// Hold the lease with this number as long as it is used. Returns how long to wait before asking for the next lease.
 async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> Duration {
+    // The next response is the first one of this lease.
     let mut is_new = true;
-    // The last invalidation that the cache has applied, which the next request confirms.
+    // The number of the last invalidation that the cache has applied, which the next request confirms; 0: none yet.
     let mut dropped = 0;
     let mut last_used = Instant::now();
     let mut invalidations_since_use = 0;
+    // The last session for which `name_session` was called.
     let mut named_session = None;
     loop {
         let sent = Instant::now();
@@ -62,14 +66,18 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
             Err(TryError::Unsupported) => return UNSUPPORTED_FOR,
             Err(_) => return RETRY_AFTER,
         };
-        if renewal.lease_us == 0 {
+        let is_denied = renewal.lease_us == 0;
+        if is_denied {
             return RETRY_AFTER;
         }
 
+        // The cache rejects the renewal if the outcome of an own command has become unknown. A new lease may follow at
+        // once.
         let continues = cache.apply_renewal(node, &renewal, sent, is_new);
         if !continues {
             return Duration::ZERO;
         }
+        // A mount may need a moment until its kernel has dropped the answers too. Confirm only after that.
         if let Some(delay) = cache.delay.get() {
             delay().await;
         }
@@ -89,7 +97,8 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
             return Duration::ZERO;
         }
 
-        if let Some((session, first)) = cache.next_change()
+        // Once for each session, tell the node which commands are this client's own.
+        if let Some((session, first)) = cache.next_sequence()
             && named_session != Some(session)
         {
             named_session = Some(session);
@@ -98,8 +107,9 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
     }
 }
 
-/// Tell the node that this client needs no invalidations for its own commands. That only saves time, and nodes of
-/// earlier releases refuse the request. So nobody waits for the response.
+/// Tell the node that it need not send invalidations for the commands of this session, from the sequence number
+/// `request.first` on: the cache drops by itself what those commands touch. That only saves time, and nodes of earlier
+/// releases refuse the request. So nobody waits for the response.
 fn name_session(client: Client, node: SocketAddr, request: NameSession) {
     tokio::spawn(async move { client.ask_at(node, |_| request, Instant::now() + IDLE_TIME).await });
 }

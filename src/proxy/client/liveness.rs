@@ -29,19 +29,22 @@ const MEMBERS_TIME: Duration = Duration::from_secs(5);
 /// the node gets a second probe, with this much time.
 const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
 
-/// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed` starts
-/// the next round early, because the client has moved to a node that may be silent too.
+/// The task that updates the list of members, and keeps the client at a node that answers. It runs as long as the
+/// client exists. `node_changed` starts the next round early when a call has moved the client to another node, because
+/// that node may be silent too.
 async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
         let client = Client { inner, holder_session: Arc::default() };
-        // The second future never ends. It runs only as long as the request for the members has no response.
+        // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
+        // by itself, and is cancelled when the request ends.
         tokio::select! {
             biased;
             () = client.learn_members(Instant::now() + MEMBERS_TIME) => {}
             _ = client.leave_silent_nodes() => {}
         }
+        // If the client has left the first node of its list some time ago, see whether it can go back.
         client.test_preferred_node().await;
     }
 }
@@ -54,7 +57,8 @@ impl Client {
         }
     }
 
-    /// Resolves when a request with this body should no longer wait for this node.
+    /// Resolves when the task has found this node silent, so that a request with this body should be sent elsewhere.
+    /// Never resolves for the node of this process.
     pub(super) async fn falls_silent(&self, target: &Route, body: &Bytes) {
         let Route::Remote(node) = *target else { return pending().await };
         let mut silent = self.inner.silent.subscribe();
@@ -62,13 +66,18 @@ impl Client {
             if *silent.borrow() != Some(node) {
                 continue;
             }
-            if ConnectionKind::of(body) == ConnectionKind::Small || !self.answers(node, SECOND_PROBE_TIME).await {
+            if ConnectionKind::of(body) == ConnectionKind::Small {
+                return;
+            }
+            let answers_second_probe = self.answers(node, SECOND_PROBE_TIME).await;
+            if !answers_second_probe {
                 return;
             }
         }
     }
 
-    /// Probe all nodes again and again, and leave the node in use whenever it is silent.
+    /// Probe all nodes again and again, and leave the node in use whenever it is silent. The first probe comes only
+    /// after `ROSTER_LATE_TIME`, so a prompt response to the request for the members causes none.
     async fn leave_silent_nodes(&self) -> Infallible {
         loop {
             sleep(ROSTER_LATE_TIME).await;

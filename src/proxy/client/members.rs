@@ -1,7 +1,7 @@
 //! What a client learns about its cluster: the members, their addresses, and the revoked certificates.
 //!
 //! A client starts with a few addresses, but nodes are replaced while a mount runs. So the client regularly asks a node
-//! for the [`Roster`], and adds the members to its [list of nodes](super::nodes).
+//! for the [`Roster`], the list of members, and adds their addresses to its [list of nodes](super::nodes).
 
 use super::{Client, Route};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
-/// How long the other nodes may take to name the members, if the one in use knows none.
+/// How long the client waits for the rosters of all nodes, after the node in use has sent an empty roster.
 const ROSTER_TIME: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -25,19 +25,21 @@ impl Client {
         if let Ok(members) = self.members(deadline).await
             && !members.is_empty()
         {
-            self.inner.nodes.lock().learn(&members.into_values().collect());
+            self.inner.nodes.lock().set_members(&members.into_values().collect());
         }
         if let Some(node) = self.address() {
             self.learn_revocations(node, deadline).await;
         }
     }
 
-    /// Refuse the certificates that the node at this address knows as revoked. Does nothing if it does not answer.
+    /// Fetch the revoked certificates from the node at this address, and refuse them from now on. Does nothing if the
+    /// node does not answer, or if this client uses no certificates.
     pub async fn learn_revocations(&self, node: SocketAddr, deadline: Instant) {
         let Some(keys) = &self.inner.links.own.keys else { return };
         let learned = Box::pin(gossip::learn(&self.link_to(node), keys, LedgerPart::Revocations, deadline)).await;
         if learned.is_ok() {
-            // Saving fails if the certificate directory is read-only. Then the next process learns the same again.
+            // Save the revocations for later processes. That fails if the certificate directory is read-only, which
+            // does no harm: the next process fetches them again.
             let _ = timeout_at(deadline.into(), keys.save_ledger()).await;
         }
     }
@@ -72,8 +74,8 @@ impl Client {
         for (&node, entry) in &roster.nodes {
             lookups.push(async move {
                 let name = entry.member.address.parse().ok()?;
-                let address = timeout_at(deadline.into(), self.inner.resolver.looked_up(&name)).await.ok()??;
-                Some((node, address))
+                let resolved = timeout_at(deadline.into(), self.inner.resolver.looked_up(&name)).await.ok()?;
+                resolved.map(|address| (node, address))
             });
         }
         join_all(lookups).await.into_iter().flatten().collect()
@@ -81,6 +83,7 @@ impl Client {
 
     /// The members that are witnesses, as the first node that answers knows them.
     pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {
+        // The ids of the witnesses are not in the roster itself, but in the body of the response, as 8 bytes each.
         let body = self.ask_of(None, |_| GetRoster {}, deadline).await?.body;
         let (ids, _) = body.as_chunks();
         Ok(ids.iter().copied().map(NodeId::from_le_bytes).collect())
@@ -93,7 +96,8 @@ impl Client {
             return Ok(roster);
         }
 
-        // A new node knows no member until it has copied the data. So ask all nodes.
+        // A node that has just joined knows no member until it has copied the data. So ask all known nodes, and take
+        // the first roster that is not empty.
         let addresses = self.inner.nodes.lock().all();
         let deadline = deadline.min(Instant::now() + ROSTER_TIME);
         let requests = addresses.into_iter().map(|address| async move {

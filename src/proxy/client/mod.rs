@@ -58,7 +58,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep_until;
 
-/// How often a late command is repeated without its body, before the body is sent again.
+/// How often a large command that was refused as late is repeated without its body, before the body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
 /// The client leaves a node at which the tries of one call have failed for this long.
 const STAY_TIME: Duration = Duration::from_millis(500);
@@ -72,8 +72,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientParts>,
-    /// With write-behind: the session of this client, once it has asked for a delegation; otherwise 0. Queries and
-    /// reads name this session, so that they do not recall the client's own delegation.
+    /// With write-behind, the cluster delegates inodes to a session, their *holder*. A read of such an inode makes the
+    /// holder give it back, unless the read names the holder's own session. This is that session, once this client has
+    /// asked for a delegation; until then it is 0.
     pub(super) holder_session: Arc<AtomicU64>,
 }
 
@@ -212,7 +213,7 @@ impl Client {
         fs::SessionId(self.holder_session.load(SeqCst))
     }
 
-    /// Wrap a query or a read, so that it does not recall this client's own delegation.
+    /// Add `holder_session` to a query or a read, so that the request does not end this client's own delegation.
     fn as_holder(&self, request: impl Call) -> Request {
         request.into().with_holder(self.holder_session())
     }
@@ -252,7 +253,8 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
-        // A command that does no harm if it is late names no time, so that it is never refused as late.
+        // The leader refuses a try as late if the cluster time that the try names is too old. A command that does no
+        // harm if it is late names no time, and so is never refused.
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let build_request = |wait_ms| {
             let submit = Submit { request: request.clone(), wait_ms };
@@ -321,7 +323,8 @@ impl Client {
         Ok(self.ask_of(None, request, deadline).await?.response)
     }
 
-    /// As [`Client::ask`], but also returns the body and the node. If `only` is set, all tries go to that node.
+    /// As [`Client::ask`], but also returns the body of the response, and the node that has responded. If `only` is
+    /// set, all tries go to that node.
     pub(super) async fn ask_of<C: Call>(
         &self,
         only: Option<&Route>,
@@ -331,7 +334,8 @@ impl Client {
         without_unknown(self.call(only, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
-    /// As [`Client::ask_of`], for a read of the tree. Every node answers such a read alike, so a lagging node is left.
+    /// As [`Client::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
+    /// node if the one in use lags.
     pub(super) async fn ask_tree<C: Call>(
         &self,
         request: impl Fn(u32) -> C,
@@ -360,13 +364,16 @@ impl Client {
         let mut progress = CallProgress::default();
 
         while Instant::now() < deadline {
+            // Choose the node: the required one, the one that the last try has named, a substitute for a lagging node
+            // of this process (the detour), or else the node in use.
             let detour = if is_read { self.detour() } else { None };
             let redirect = progress.redirect.take();
             let target = only.cloned().or(redirect).or(detour).or_else(|| self.target()).ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
             let until = retry.end_of_try(&target, begun, deadline);
 
-            // The caller is checked after the request is built. So it was alive after the time that the request names.
+            // The order matters: the request takes its cluster time first, and the program that waits is checked
+            // afterwards. So the program was still alive at the time that the request names.
             let heard = self.heard_time();
             let request = build_request(wait_ms(until));
             if C::IS_COMMAND && caller::is_gone() {
@@ -377,8 +384,9 @@ impl Client {
                 biased;
                 tried = self.try_at(&target, request, body, deadline.min(until + GRACE)) => tried,
                 () = self.falls_silent(&target, body), if may_change_node => Err(TryError::Unknown),
-                // This makes the call uncertain, and so happens only once. Wrong results of the test for lag could
-                // otherwise starve a long read.
+                // Giving up a try makes the call uncertain, and this branch is then disabled. So a call gives up at
+                // most one try for lag. Otherwise, wrong results of the test for lag could interrupt a long read
+                // forever.
                 () = self.falls_behind(&target), if is_read && !progress.uncertain => Err(TryError::Unknown),
             };
             if is_large_command && self.may_be_late(&tried, heard) {
@@ -389,8 +397,9 @@ impl Client {
                 Ok((response, body)) => {
                     return Ok(Answered { response, body, uncertain: progress.uncertain, from: target });
                 }
-                // The node works, and has waited for the holder of a delegation. So stay, and do not lengthen the
-                // pause: during a longer one, the holder could borrow again.
+                // Another client holds a delegation that this request needs, and has not given it back yet. The node is
+                // not at fault, so stay with it. The pause stays short, because during a longer one that client could
+                // get a new delegation.
                 Err(TryError::Borrowed) if has_time_for_recall(deadline) => {
                     progress.failing_since = None;
                     sleep_until((begun + PAUSE_MIN).into()).await;
@@ -420,6 +429,8 @@ impl Client {
         let may_have_changed = progress.uncertain && C::IS_COMMAND;
         match error {
             TryError::Unreadable { why } => return Err(Failure::Damaged(why)),
+            // A refusal says that nothing was changed. If an earlier try may have changed something, the call goes on
+            // instead (see the last arm).
             TryError::Unsupported if !may_have_changed => return Err(Refusal::Unsupported.into()),
             TryError::Denied => return Err(Refusal::NotPermitted.into()),
             // The node of this process has stopped, so this process is ending.
@@ -432,7 +443,7 @@ impl Client {
             TryError::NotLeader { leader: Some((_, address)) } => progress.redirect = Some(Route::Remote(address)),
             TryError::NotLeader { leader: None } | TryError::Late => {}
             TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. } => match target {
-                // If the node of this process is a witness, it names a data node.
+                // The node of this process cannot be left. But if it is a witness, it names a data node to try.
                 Route::Local(server) => progress.redirect = server.data_node().map(Route::Remote),
                 Route::Remote(_) => self.leave(target),
             },
@@ -446,6 +457,7 @@ impl Client {
     /// leader.
     fn leave_if_failing(&self, target: &Route, begun: Instant, until: Instant, progress: &mut CallProgress) {
         let now = Instant::now();
+        // The node hangs if the try has used nearly all of its time, unless that time was short anyway.
         let has_used_its_time = now + GRACE >= until && now >= begun + STAY_TIME;
         let failing_since = *progress.failing_since.get_or_insert(now);
         if has_used_its_time || now >= failing_since + STAY_TIME {
@@ -465,8 +477,11 @@ impl Client {
         matches!(tried, Err(TryError::NotLeader { leader: None })) && self.heard_time() > heard
     }
 
-    /// Repeat a late command without its body, which the leader has kept. On a slow link, a try with the body could be
-    /// late every time. If this does not succeed, it returns `NotLeader`, after which the call sends the body again.
+    /// Repeat a large command that the leader has refused as late. On a slow link, sending the body takes so long that
+    /// each try with it could be late again. So the leader keeps the body, and these tries send only the command.
+    ///
+    /// If the leader no longer has the body, or the tries stay late, this returns `NotLeader`. That error makes
+    /// [`Client::call`] try again, with the body.
     async fn try_without_body<C: Call>(
         &self,
         target: &Route,
@@ -547,17 +562,18 @@ impl Client {
         answer.is_some_and(|(may_idle, _)| may_idle)
     }
 
-    /// Renew the lease with the number `client`. This tells the node that the cache has dropped what the entries up to
-    /// `dropped` touch, and waits for what to drop next. `None` gives the lease back.
+    /// Renew the lease with the number `lease`, and wait for the next invalidation. `dropped` confirms that the cache
+    /// has applied the invalidations up to that number. `None` gives the lease back instead.
     pub(super) async fn renew_lease(
         &self,
         node: SocketAddr,
-        client: u64,
+        lease: u64,
         dropped: Option<u64>,
     ) -> Result<Renewal, TryError> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Renewal };
         let deadline = Instant::now() + LEASED_REQUEST_TIME;
-        let (renewal, _) = self.inner.links.ask(to, RenewLease { client, dropped }, Bytes::new(), deadline).await?;
+        let request = RenewLease { client: lease, dropped };
+        let (renewal, _) = self.inner.links.ask(to, request, Bytes::new(), deadline).await?;
         Ok(renewal)
     }
 
@@ -582,13 +598,13 @@ impl Client {
 }
 
 /// Whether a node of an earlier release has refused [`Freshness::Confirmed`]. Such nodes ask a majority for every
-/// linearizable read, so that freshness is as good.
+/// linearizable read, so the caller gets the same guarantee by asking again with [`Freshness::Linearizable`].
 fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
     freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
 }
 
-/// Whether a call has time for another try that waits for a delegation. A shorter try would hardly get its response,
-/// and its timeout would then hide the cause.
+/// Whether a call has time for another try that waits until a delegation is given back. A shorter try would probably
+/// time out, and the call would then report a missing majority instead of the delegation.
 fn has_time_for_recall(deadline: Instant) -> bool {
     Instant::now() + 2 * RECALL_TIME_MIN < deadline
 }

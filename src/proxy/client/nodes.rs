@@ -17,12 +17,13 @@ const TEST_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Nodes {
     /// The addresses that the client was started with.
     given: Vec<SocketAddr>,
-    /// The given addresses and those of the members, in the order in which they are tried.
+    /// The given addresses and those of the members, in the order in which they are tried. The first is the preferred
+    /// one.
     addresses: Vec<SocketAddr>,
-    /// The position of the address in use; 0: the preferred one.
-    at: usize,
-    /// When the preferred node failed last, or failed a test.
-    failed: Instant,
+    /// The position in `addresses` of the address in use.
+    position: usize,
+    /// When the preferred node last failed a request or a test.
+    preferred_failed_at: Instant,
     /// The node that was used before the client returned to the preferred one. It is tried first if the preferred node
     /// fails again.
     alternative: Option<SocketAddr>,
@@ -30,12 +31,16 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub(crate) fn new(given: Vec<SocketAddr>) -> Nodes {
-        Nodes { addresses: given.clone(), given, at: 0, failed: Instant::now(), alternative: None }
+        Nodes { addresses: given.clone(), given, position: 0, preferred_failed_at: Instant::now(), alternative: None }
     }
 
     /// The node to ask. `None`: there is no address.
     pub(crate) fn current(&self) -> Option<SocketAddr> {
-        self.addresses.get(self.at).copied()
+        self.addresses.get(self.position).copied()
+    }
+
+    fn is_using_preferred(&self) -> bool {
+        self.position == 0
     }
 
     pub(super) fn all(&self) -> Vec<SocketAddr> {
@@ -47,20 +52,21 @@ impl Nodes {
         if self.current() != Some(failed) {
             return;
         }
-        let mut next = (self.at + 1) % self.addresses.len();
-        if self.at == 0 {
-            self.failed = Instant::now();
+        let mut next = (self.position + 1) % self.addresses.len();
+        if self.is_using_preferred() {
+            self.preferred_failed_at = Instant::now();
             let alternative = self.alternative.take();
             next = alternative.and_then(|address| self.position_of(address)).unwrap_or(next);
         }
-        self.at = next;
+        self.position = next;
     }
 
     /// Use `substitute`, unless a request has already left the `failed` node.
     pub(super) fn replace(&mut self, failed: SocketAddr, substitute: SocketAddr) {
         if self.current() == Some(failed) {
+            // `leave` records a failure of the preferred node. Its choice stands if `substitute` is not in the list.
             self.leave(failed);
-            self.at = self.position_of(substitute).unwrap_or(self.at);
+            self.position = self.position_of(substitute).unwrap_or(self.position);
         }
     }
 
@@ -69,27 +75,28 @@ impl Nodes {
     }
 
     /// The preferred node, if it is time to test it.
-    pub(super) fn to_test(&self) -> Option<SocketAddr> {
-        let is_due = self.at != 0 && self.failed.elapsed() >= TEST_AFTER;
+    pub(super) fn preferred_due_for_test(&self) -> Option<SocketAddr> {
+        let is_due = !self.is_using_preferred() && self.preferred_failed_at.elapsed() >= TEST_AFTER;
         if is_due { self.addresses.first().copied() } else { None }
     }
 
-    /// Take the result of a test of the preferred node. If that node `works`, it is used again.
-    pub(super) fn tested(&mut self, node: SocketAddr, works: bool) {
-        if works && self.to_test() == Some(node) {
+    /// Record the result of a test of the preferred node. If that node `works`, it is used again.
+    pub(super) fn note_test_result(&mut self, node: SocketAddr, works: bool) {
+        // During the test, the list or the node in use may have changed. The result then no longer applies.
+        if works && self.preferred_due_for_test() == Some(node) {
             self.alternative = self.current();
-            self.at = 0;
+            self.position = 0;
         } else {
-            self.failed = Instant::now();
+            self.preferred_failed_at = Instant::now();
         }
     }
 
-    /// Use the addresses of these members from now on, besides the given ones. The node in use stays if it is still
-    /// listed.
-    pub(super) fn learn(&mut self, members: &BTreeSet<SocketAddr>) {
+    /// Use the addresses of these members from now on, besides the given ones. The client stays at the node in use if
+    /// that node is still listed, and otherwise goes to the preferred node.
+    pub(super) fn set_members(&mut self, members: &BTreeSet<SocketAddr>) {
         let current = self.current();
         self.addresses = in_order(&self.given, members);
-        self.at = current.and_then(|address| self.position_of(address)).unwrap_or(0);
+        self.position = current.and_then(|address| self.position_of(address)).unwrap_or(0);
     }
 }
 
@@ -97,7 +104,7 @@ impl Nodes {
 impl Nodes {
     /// As if the preferred node had failed long ago.
     pub(super) fn let_time_pass(&mut self) {
-        self.failed -= TEST_AFTER;
+        self.preferred_failed_at -= TEST_AFTER;
     }
 }
 
@@ -139,9 +146,9 @@ mod tests {
         assert_eq!(nodes.current(), Some(at(3)));
         nodes.leave(at(1));
         assert_eq!(nodes.current(), Some(at(3)), "another request has left it already");
-        nodes.learn(&BTreeSet::from([at(3), at(4)]));
+        nodes.set_members(&BTreeSet::from([at(3), at(4)]));
         assert_eq!(nodes.current(), Some(at(3)), "it stays at the node that works");
-        nodes.learn(&BTreeSet::from([at(4)]));
+        nodes.set_members(&BTreeSet::from([at(4)]));
         (0..3).for_each(|_| nodes.leave(nodes.current().unwrap()));
         assert!([1, 2, 3, 4].map(at).contains(&nodes.current().unwrap()));
     }
@@ -151,13 +158,13 @@ mod tests {
         let mut nodes = Nodes::new([1, 2, 3].map(at).into());
         nodes.leave(at(1));
         nodes.leave(at(2));
-        assert_eq!(nodes.to_test(), None, "it has just failed");
+        assert_eq!(nodes.preferred_due_for_test(), None, "it has just failed");
         nodes.let_time_pass();
-        assert_eq!(nodes.to_test(), Some(at(1)));
-        nodes.tested(at(1), false);
-        assert_eq!((nodes.current(), nodes.to_test()), (Some(at(3)), None));
+        assert_eq!(nodes.preferred_due_for_test(), Some(at(1)));
+        nodes.note_test_result(at(1), false);
+        assert_eq!((nodes.current(), nodes.preferred_due_for_test()), (Some(at(3)), None));
         nodes.let_time_pass();
-        nodes.tested(at(1), true);
+        nodes.note_test_result(at(1), true);
         assert_eq!(nodes.current(), Some(at(1)));
         nodes.leave(at(1));
         assert_eq!(nodes.current(), Some(at(3)), "back to the one that worked");

@@ -2,11 +2,14 @@
 //!
 //! 1. the [cache](super::contents);
 //! 2. the cache again, after the [read-ahead](super::ahead) that is in flight for these bytes;
-//! 3. the node's current state, if an own write is in flight and these bytes are known to be unchanged;
+//! 3. the node's state as it is, even if stale. This serves only while a write of this client to the file is in flight,
+//!    and only for bytes that are known to be unchanged;
 //! 4. a linearizable read at the node of the lease.
 //!
 //! For example, a database has written page 7 and reads page 3 before the write has its reply. A linearizable read
 //! would wait at the node until the write is durable. But no change has touched page 3, so step 3 gets it at once.
+//!
+//! Each read also returns a [`Head`]: the version and the size of the file.
 
 use super::Client;
 use super::cache::Cache;
@@ -30,6 +33,7 @@ impl Client {
         needs: Needs,
         deadline: Instant,
     ) -> Option<Result<(Head, Bytes), Refusal>> {
+        // Steps 1 and 2.
         let mut read = cache.read(range, needs);
         if read.is_none() {
             let fetches = cache.ahead.fetches(range);
@@ -37,12 +41,14 @@ impl Client {
                 let _ = timeout_at(deadline.into(), join_all(fetches)).await;
                 read = cache.read(range, needs);
                 if read.is_none() {
+                    // The bytes that were read ahead are outdated or evicted already, so stop reading ahead for now.
                     cache.ahead.forget(range);
                 }
             }
         }
 
-        // The next two futures are boxed because they are large, and a read from memory does not need them.
+        // Steps 3 and 4. Step 3 may return an old `Head`, so it serves only callers that need just the bytes. Both
+        // futures are boxed because they are large, and a read from memory does not need them.
         if read.is_none() && needs == Needs::Bytes {
             read = Box::pin(self.fetch_unchanged(cache, range, deadline)).await;
         }
@@ -51,13 +57,15 @@ impl Client {
             None => Box::pin(self.fetch(cache, range, deadline)).await?,
         };
 
+        // If this read continues a sequence, fetch the next windows of the file in the background.
         if let Ok((head, _)) = &result {
-            cache.ahead.follow(range, head.size, |window| self.fetch_window(cache, window, needs));
+            cache.ahead.note_read(range, head.size, |window| self.fetch_window(cache, window, needs));
         }
         Some(result)
     }
 
-    /// Read a range at the node of the lease, perhaps with the bytes around it, and cache what the node allows.
+    /// Read a range at the node of the lease, perhaps with the bytes around it, and cache what the node allows. `None`:
+    /// as for [`Client::read_with_lease`].
     async fn fetch(
         &self,
         cache: &Cache,
@@ -70,6 +78,7 @@ impl Client {
         let (leased, bytes) = self.ask_at(fill.node, request, deadline).await?;
         let LeasedHead { head, dependencies } = match leased {
             Ok(leased) => leased,
+            // The file has changed while the node was reading it.
             Err(Refusal::VersionMismatch { .. }) => return None,
             Err(refusal) => return Some(Err(refusal)),
         };
@@ -81,9 +90,12 @@ impl Client {
         (part.len() == range.bytes_in(head)).then_some(Ok((head, part)))
     }
 
-    /// Fetch bytes of a file while an own write to other bytes is in flight. [`Client::fetch`] would wait until that
-    /// write is durable. But bytes that have not changed since a [`Baseline`] are the same in every later state, so any
-    /// such state can answer. `None`: there is no baseline, or the node has not sent the whole range.
+    /// Fetch bytes of a file while a write of this client to other bytes is in flight. [`Client::fetch`] would wait
+    /// until that write is durable.
+    ///
+    /// The [`Baseline`] is an earlier fetch from the file, since which no change has touched the wanted bytes. So these
+    /// bytes are the same in every state from the baseline on, and the node need not wait for the newest state. `None`:
+    /// there is no baseline, or the node has not sent the whole range.
     async fn fetch_unchanged(&self, cache: &Cache, range: FileRange, deadline: Instant) -> Option<(Head, Bytes)> {
         let Baseline { fill, version, dependencies } = cache.baseline(range)?;
         let fetched = cache.range_to_fetch(range);
@@ -96,7 +108,8 @@ impl Client {
         (part.len() == range.length as usize).then_some((head, part))
     }
 
-    /// Start to read a window ahead into the cache. `None`: the window is cached already, or there is no lease.
+    /// Start a task that reads a window, a range ahead of a sequential reader, into the cache. The returned future
+    /// waits for that task. `None`: the first byte of the window is cached already, or there is no lease.
     fn fetch_window(&self, cache: &Arc<Cache>, window: FileRange, needs: Needs) -> Option<BoxFuture<'static, ()>> {
         let fill = cache.begin_fill()?;
         if cache.has_byte(window.ino, window.offset, needs) {

@@ -17,6 +17,7 @@ const END_TIME: Duration = Duration::from_secs(1);
 pub struct View {
     pub(crate) client: Client,
     pub(crate) node: Route,
+    /// The last log entry that the state reflects. Requests name the view by this index.
     pub(crate) at: LogIndex,
 }
 
@@ -34,12 +35,15 @@ impl View {
     /// Up to `length` bytes of a file from `offset`. The result is shorter only at the end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let mut bytes = BytesMut::new();
+        // One response has a limited size, so a large read takes several requests.
         loop {
             let rest = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
             let request = |wait_ms| ReadView { at: self.at, range: rest, wait_ms };
             let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), request, deadline).await?;
 
-            let missing = rest.bytes_in(response?);
+            // The response has the size of the file, and so tells how many bytes of `rest` exist.
+            let head = response?;
+            let missing = rest.bytes_in(head);
             let makes_no_progress = body.is_empty() && missing > 0;
             if body.len() > missing || makes_no_progress {
                 return Err(Failure::Damaged(format!("got {} bytes instead of {missing}", body.len())));
@@ -57,6 +61,7 @@ impl View {
 
     /// Keep the view alive although nothing is read from it. Fails only if the node says that the view has ended.
     pub async fn renew(&self, deadline: Instant) -> Result<(), Failure> {
+        // Any request shows the node that the client is still there. The answer does not matter.
         match self.query(Query::Usage, deadline).await {
             Err(ended @ Failure::Refused(Refusal::SessionEnded)) => Err(ended),
             _ => Ok(()),

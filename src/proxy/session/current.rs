@@ -24,7 +24,7 @@ pub(crate) struct CurrentSession {
     client: Client,
     /// Describes the session to people.
     pub(crate) label: String,
-    /// Set if this is the session of a mount.
+    /// What a mount tells the cluster about itself. Other proxies leave this unset.
     pub(crate) mount: OnceLock<MountProfile>,
     state: Mutex<SessionState>,
     /// Held while a session is being opened, so that only one is.
@@ -64,6 +64,8 @@ impl CurrentSession {
         let session = self.open(deadline).await?;
         tracing::info!("opened session {}", session.id.0);
         self.register_mount(&session).await;
+
+        // The proxy may have been closed while the session was being opened.
         match &mut *self.state.lock() {
             SessionState::Closed => Err(closed()),
             state => {
@@ -77,14 +79,18 @@ impl CurrentSession {
         let request = Request::sessionless(Command::OpenSession { label: self.label.clone() });
         match self.client.submit(&request, &Bytes::new(), deadline).await {
             Ok(Executed { outcome, .. }) => typed(outcome?).map(Session::new),
-            // Perhaps a session was opened, but the command that needs it has certainly not been sent.
+            // A session may have been opened. But the caller asks about its own command, which needs the session and
+            // was never sent. So the failure must say that nothing was changed.
             Err(Failure::Unknown) => Err(Failure::NoMajority),
             Err(failure) => Err(failure),
         }
     }
 
-    /// Tell the cluster that this session belongs to a mount. Does nothing for other proxies, or after a success. A
-    /// cluster refuses the command until its upgrade is complete, so this is called again after each renewal.
+    /// Tell the cluster that this session belongs to a mount, so that the session outlasts a longer silence. Does
+    /// nothing if the proxy is no mount, or if the session is registered already.
+    ///
+    /// A cluster refuses the command until its upgrade is complete. So the task that keeps the session alive calls this
+    /// again after each `KeepAlive`.
     pub(crate) async fn register_mount(&self, session: &Arc<Session>) {
         let Some(profile) = self.mount.get() else { return };
         if session.is_registered.load(Relaxed) {
@@ -95,8 +101,11 @@ impl CurrentSession {
         let Some(sequence) = session.begin(deadline).await else { return };
         let request = sequence.request(Credentials::default(), Command::RegisterMount(profile.clone()));
         let executed = self.client.submit(&request, &Bytes::new(), deadline).await;
-        session.is_registered.store(matches!(executed, Ok(Executed { outcome: Ok(_), .. })), Relaxed);
-        // The number counts as settled even if the outcome is unknown: a late registration can undo no other command.
+        let has_succeeded = matches!(executed, Ok(Executed { outcome: Ok(_), .. }));
+        session.is_registered.store(has_succeeded, Relaxed);
+
+        // A sequence number that is dropped without `settle` makes later lock commands wait, in case its command is
+        // executed late. A late registration can undo no other command, so settle even if the outcome is unknown.
         sequence.settle();
     }
 
@@ -104,6 +113,7 @@ impl CurrentSession {
         self.state.lock().clone()
     }
 
+    /// The open session, if there is one. Fails if the proxy is closed.
     fn live(&self) -> Result<Option<Arc<Session>>, Failure> {
         match &*self.state.lock() {
             SessionState::Live(session) => Ok(Some(session.clone())),
@@ -113,7 +123,7 @@ impl CurrentSession {
     }
 
     /// Record that this session has ended, unless that is known already. `open_inodes` is for the error message.
-    pub(crate) fn ended(&self, session: &Session, open_inodes: usize) {
+    pub(crate) fn note_ended(&self, session: &Session, open_inodes: usize) {
         let mut state = self.state.lock();
         if matches!(&*state, SessionState::Live(live) if live.id == session.id) {
             *state = SessionState::Ended;

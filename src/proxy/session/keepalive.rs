@@ -4,6 +4,9 @@
 //! same command reports unused orphans. For example, another mount deletes a file. Within a second, this task learns
 //! the orphan's number from its node (`GetOrphans`), finds that no program here has it open, and sends a `KeepAlive`
 //! with that inode. When all sessions have done so, the cluster frees the file.
+//!
+//! The node sends the orphans in pages, ordered by inode number. A *pass* goes through all pages, with one round of the
+//! loop in [`keep`] for each page.
 
 use super::current::SessionState;
 use super::shared::ProxyParts;
@@ -25,8 +28,8 @@ const ORPHANS_TIME: Duration = Duration::from_secs(2);
 /// Keep the session of this proxy until the proxy is closed or dropped.
 pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
     let mut last_renewal = Instant::now();
-    // The last orphan that this pass through the list has seen; 0 between two passes. Orphans in use stay in the list,
-    // so a request that always began at the start might never reach the later ones.
+    // The next page begins after this orphan. `Ino(0)` means that the next round begins a new pass. Orphans in use stay
+    // in the node's list, so a request that always began at the start might never reach the later orphans.
     let mut after = Ino(0);
     loop {
         if after == Ino(0) {
@@ -34,7 +37,8 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
         }
         let Some(shared) = proxy.upgrade() else { return };
 
-        // Without a session, the renewal below opens one. A proxy that has never had one needs it only for open inodes.
+        // If there is no session, the renewal below opens one. But a proxy that has never had a session needs one only
+        // if it has inodes in use, because the cluster keeps orphans only for sessions.
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
             SessionState::Closed => return,
@@ -42,20 +46,24 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
             SessionState::Never | SessionState::Ended => None,
             SessionState::Live(session) => Some(session.id),
         };
-        let mut closed = Vec::new();
+
+        // With a session, a renewal is sent only if there are orphans to report, or if it is time.
+        let mut unused = Vec::new();
         if let Some(session) = session {
-            closed = shared.unused_orphans(session, &mut after, Instant::now() + ORPHANS_TIME).await;
-            if closed.is_empty() && !shared.is_renewal_due(session, last_renewal.elapsed()).await {
+            unused = shared.unused_orphans(session, &mut after, Instant::now() + ORPHANS_TIME).await;
+            if unused.is_empty() && !shared.is_renewal_due(session, last_renewal.elapsed()).await {
                 continue;
             }
         }
 
+        // `is_active` tells whether the session was used since its last renewal. Each other command sets it again.
         shared.is_active.store(false, Relaxed);
         let now = Instant::now();
-        let renewal = Command::KeepAlive { closed };
+        let renewal = Command::KeepAlive { closed: unused };
         match shared.submit(None, Credentials::default(), renewal, Bytes::new(), now + KEEP_ALIVE_TIME).await {
             Ok(_) => {
                 last_renewal = now;
+                // A cluster in the middle of an upgrade refuses to register a mount, so try that again.
                 if let SessionState::Live(session) = shared.current.state() {
                     shared.current.register_mount(&session).await;
                 }
@@ -63,6 +71,7 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
             Err(_) if matches!(shared.current.state(), SessionState::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
+                // Do not count as idle while the renewal is missing, and begin a new pass after a pause.
                 shared.is_active.store(true, Relaxed);
                 after = Ino(0);
             }
@@ -73,9 +82,9 @@ pub(crate) async fn keep(proxy: Weak<ProxyParts>) {
 impl ProxyParts {
     /// Whether the session must be renewed now.
     ///
-    /// Each renewal is a write to the disks of all nodes, so an idle mount whose session holds nothing renews seldom.
-    /// The mount asks its node about that at each tick, because a deletion by another client makes the session hold an
-    /// orphan.
+    /// Each renewal is a write to the disks of all nodes. So an idle mount renews seldom, as long as its session holds
+    /// nothing, such as a lock or an orphan. The mount cannot know that by itself: when another client deletes a file,
+    /// the session holds a new orphan. So the mount asks its node each time (`may_idle`).
     async fn is_renewal_due(&self, session: SessionId, since_last: Duration) -> bool {
         if since_last < KEEP_ALIVE_INTERVAL {
             return false;
@@ -94,8 +103,11 @@ impl ProxyParts {
         // A failure counts as the end of the list, so the next tick asks again.
         let (orphans, body) = answered.map(|answered| (answered.response, answered.body)).unwrap_or_default();
 
-        // A body means that the node polls the open files. One report in each pass is enough.
-        if !body.is_empty() && *after == Ino(0) {
+        // A node that is collecting the open files of its mounts says so by a body in this response. One report in
+        // each pass is enough.
+        let wants_open_files = !body.is_empty();
+        let is_first_page = *after == Ino(0);
+        if wants_open_files && is_first_page {
             self.report_open_files(session, deadline).await;
         }
 
@@ -103,7 +115,7 @@ impl ProxyParts {
         if orphans.is_empty() {
             return orphans;
         }
-        let unused = self.opens.lock().answer(orphans);
+        let unused = self.opens.lock().prepare_report(orphans);
         self.orphans_asked.notify_waiters();
         unused
     }

@@ -18,15 +18,17 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
-/// How long a node waits for a change of the list. The next request goes to the node that the client uses by then.
+/// How long a node waits for a change of the list before it responds anyway. The client may have moved to another node
+/// meanwhile, and the next request then goes there.
 const WAIT_MS: u32 = 2000;
 /// How long one request for the list may take, with its retries.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// A request allows a list of twice the last length, plus this many waits. It does not allow any length, because a node
-/// reserves memory for the longest list that the request allows.
+/// Each request names the longest list that it accepts, and the node reserves memory for that length. So the request
+/// does not name the highest possible limit, but twice the length of the last list, plus this number.
 const SPARE_WAITS: usize = 64;
-/// A waiter that is not in the list wakes up after a pause, which doubles from the shortest to the longest. Its wait
-/// may have ended before the node saw it, or the node may be of an earlier release, which has no such lists.
+/// A waiter's request may never appear in the list: the wait may have ended before the node saw it, or the node may run
+/// an earlier release, which has no such lists. So a waiter whose request is not listed wakes up after a pause, which
+/// doubles from the shortest to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -63,8 +65,9 @@ impl LockWaits {
 
     /// Keep the list up to date, as long as it has waiters.
     async fn follow(self, client: Client, session: SessionId, list: WaitList) {
-        // The hash of the list that the waiters know.
-        let mut seen = 0;
+        // The hash of the list that the waiters know, or 0 if they know none. The node responds as soon as its own list
+        // has another hash.
+        let mut known_hash = 0;
         loop {
             let has_ended = self.end_if_unused(session, &list);
             if has_ended {
@@ -72,19 +75,22 @@ impl LockWaits {
             }
 
             let count_max = u16::try_from(2 * list.borrow().len() + SPARE_WAITS).unwrap_or(u16::MAX);
-            let request = |wait_ms: u32| AwaitLocks { session, seen, count_max, wait_ms: wait_ms.min(WAIT_MS) };
+            let request =
+                |wait_ms: u32| AwaitLocks { session, seen: known_hash, count_max, wait_ms: wait_ms.min(WAIT_MS) };
             let deadline = Instant::now() + REQUEST_TIME;
             match client.ask_tree(request, deadline).await.map(|answered| answered.response) {
-                Ok((_, hash)) if hash == seen => {}
+                // The node's time to wait is up, and the list is unchanged.
+                Ok((_, hash)) if hash == known_hash => {}
                 Ok((waits, hash)) => {
-                    seen = hash;
+                    known_hash = hash;
                     list.send_replace(waits.into_iter().collect());
                 }
                 // The waiters keep sleeping, because their own queries would get no answer either.
                 Err(Failure::NoMajority) => sleep_until(deadline.into()).await,
-                // No list is available. With an empty list, each waiter polls by itself.
+                // The node gives no list, for example because it runs an earlier release. Publish an empty list, so
+                // that each waiter wakes up after its pause, and asks the cluster itself.
                 Err(_) => {
-                    seen = 0;
+                    known_hash = 0;
                     list.send_replace(BTreeSet::new());
                     sleep_until(deadline.into()).await;
                 }
@@ -95,7 +101,8 @@ impl LockWaits {
     /// Remove the list of this session if it has no waiters. Returns whether it was removed.
     fn end_if_unused(&self, session: SessionId, list: &WaitList) -> bool {
         let mut lists = self.lists.lock();
-        if !list.is_closed() {
+        let has_waiters = !list.is_closed();
+        if has_waiters {
             return false;
         }
         lists.remove(&session).is_some()

@@ -7,10 +7,14 @@
 //! * It is *given up*: the caller stops waiting while the outcome is unknown.
 //!
 //! Each request also carries the lowest outstanding number, `first_outstanding`. The cluster deletes the replies below
-//! that number, and refuses late copies of these commands (`GivenUp`). For example, the command 7 is in flight, and the
-//! caller of the unlock 8 gives up. As long as 7 is outstanding, a late copy of 8 can still be executed, and could
-//! release a lock that the program acquires later. So a new lock command waits until `first_outstanding` is above 8
-//! ([`Session::wait_past_given_up`]).
+//! that number, and refuses late copies of these commands (`GivenUp`).
+//!
+//! A command that was given up may still be on its way, which is dangerous for locks. For example:
+//!
+//! 1. Command 7 is in flight. Command 8 is an unlock, and its caller gives up.
+//! 2. The program wants the lock again. If command 9 acquired it now, a late copy of 8 could release it: because of
+//!    command 7, `first_outstanding` is still 7, so the cluster would not refuse that copy.
+//! 3. So a lock command first waits until `first_outstanding` is above 8 ([`Session::wait_past_given_up`]).
 //!
 //! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in
 //! between.
@@ -67,7 +71,7 @@ impl SequenceWindow {
         Some(sequence)
     }
 
-    /// The number is no longer outstanding. Unless it is `settled`, it is given up.
+    /// Remove a number from the outstanding ones. Unless it is `settled`, it counts as given up.
     fn finish(&mut self, sequence: u64, settled: bool) {
         self.outstanding.remove(&sequence);
         if !settled {
@@ -86,9 +90,9 @@ pub(super) struct Session {
     pub(super) confirmed: Mutex<std::time::Duration>,
     /// The cluster knows that this is the session of a mount.
     pub(super) is_registered: AtomicBool,
-    /// Held by the first command that waits for a number. The others queue for this lock, so that a free number does
-    /// not wake thousands of them.
-    front: tokio::sync::Mutex<()>,
+    /// Held by the first command that waits for space in the window. The other commands wait for this lock instead of
+    /// for `window_moved`, so that one free number does not wake thousands of them.
+    first_waiter: tokio::sync::Mutex<()>,
 }
 
 impl Session {
@@ -99,13 +103,13 @@ impl Session {
             window_moved: Notify::new(),
             confirmed: Mutex::default(),
             is_registered: AtomicBool::new(false),
-            front: Default::default(),
+            first_waiter: Default::default(),
         })
     }
 
     /// Take a sequence number, waiting until the window has space. `None`: the deadline has passed.
     pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<SequenceGuard> {
-        let _front = timeout_at(deadline.into(), self.front.lock()).await.ok()?;
+        let _first_waiter = timeout_at(deadline.into(), self.first_waiter.lock()).await.ok()?;
         loop {
             let window_moved = self.window_moved.notified();
             let begun = self.try_begin();
@@ -127,8 +131,8 @@ impl Session {
         Some(SequenceGuard { session: self.clone(), sequence: Sequence(sequence), first_outstanding, settled: false })
     }
 
-    /// Wait until `first_outstanding` is above all numbers that were given up so far. Then none of those commands can
-    /// be executed after the next command. `None`: the deadline has passed.
+    /// Wait until `first_outstanding` is above all numbers that were given up so far. The next request then makes the
+    /// cluster refuse all late copies of those commands. `None`: the deadline has passed.
     pub(super) async fn wait_past_given_up(&self, deadline: Instant) -> Option<()> {
         let given_up = self.window.lock().given_up;
         loop {

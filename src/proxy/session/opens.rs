@@ -3,8 +3,8 @@
 //! An inode without a name is an *orphan*. The cluster does not know who has it open, and so asks each session. A
 //! report that an orphan is unused here is final, because the last such report frees the file's space. For example, a
 //! program has looked a file up, another mount unlinks the file, and this session reports it as unused. The program's
-//! `open` must now fail. So reporting and opening use the same lock, and a reported inode cannot be opened here any
-//! more.
+//! `open` must now fail. So [`OpenInodes`] remembers the reported orphans, and refuses to open them. The proxy keeps it
+//! under one lock, so that a report and an open cannot overlap.
 
 use keelfs_fs::Ino;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,11 +13,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// be forgotten.
 const REPORTED_MAX: usize = 65_536;
 
+/// The inodes in use, and what this session has told the cluster about orphans.
 #[derive(Default)]
 pub(crate) struct OpenInodes {
     /// The number of uses of each inode.
     counts: BTreeMap<Ino, u32>,
-    /// The inodes in use that the cluster has asked about since the last [`OpenInodes::take_used_orphans`].
+    /// The orphans that the cluster has asked about, but that are still in use. The front end fetches them with
+    /// [`OpenInodes::take_used_orphans`], and releases those that it can do without.
     used_orphans: BTreeSet<Ino>,
     /// The orphans that were reported as unused.
     reported: BTreeSet<Ino>,
@@ -45,8 +47,9 @@ impl OpenInodes {
         }
     }
 
-    /// The cluster asks about these orphans. Returns those to report as unused. From now on they cannot be opened here.
-    pub(crate) fn answer(&mut self, orphans: Vec<Ino>) -> Vec<Ino> {
+    /// Decide about orphans for which the cluster wants a report. Returns the unused ones, which the caller must
+    /// report. From now on they cannot be opened here.
+    pub(crate) fn prepare_report(&mut self, orphans: Vec<Ino>) -> Vec<Ino> {
         let (used, unused): (Vec<Ino>, Vec<Ino>) = orphans.into_iter().partition(|ino| self.counts.contains_key(ino));
         self.used_orphans.extend(used);
         for ino in &unused {
@@ -85,14 +88,14 @@ mod tests {
         opens.closed(held);
         opens.closed(free);
         opens.closed(free);
-        assert_eq!(opens.answer(vec![held, free]), [free]);
+        assert_eq!(opens.prepare_report(vec![held, free]), [free]);
         assert!(!opens.opened(free), "its space may be freed at any time");
         assert!(opens.opened(held));
         assert_eq!((opens.take_used_orphans(), opens.take_used_orphans()), (vec![held], vec![]));
-        opens.answer(vec![held]);
+        opens.prepare_report(vec![held]);
         opens.closed(held);
         opens.closed(held);
         assert_eq!(opens.take_used_orphans(), [], "it is no longer in use");
-        assert_eq!((opens.answer(vec![held]), opens.len()), (vec![held], 0));
+        assert_eq!((opens.prepare_report(vec![held]), opens.len()), (vec![held], 0));
     }
 }

@@ -1,14 +1,15 @@
 //! The parts of a proxy, and how it submits a command in its session.
 //!
 //! For example, a program writes to a file. The proxy takes a sequence number, drops what the write touches from its
-//! cache, and lets the [`Client`] send the command until there is a result. Then the proxy must decide what that result
-//! proves. A refusal usually proves that nothing was changed, but not if an earlier try may have been executed
-//! ([`ProxyParts::interpret`]).
+//! cache, and lets the [`Client`] send the command until there is a result. That may take several *tries*. A refusal of
+//! the last try usually proves that nothing was changed. But if an earlier try got no response, that try may have been
+//! executed: the result is then *uncertain*, and some refusals prove nothing ([`ProxyParts::interpret`]).
 //!
 //! Invariants:
 //!
 //! * A command is repeated in a new session only if the former session has certainly not executed it.
-//! * A command counts as settled only if it was executed, or certainly will not be.
+//! * A command is *settled* only if it was executed, or certainly will not be. Any other command may still be executed
+//!   late, so the cache and later lock commands must guard against it.
 
 use super::Session;
 use super::current::CurrentSession;
@@ -48,7 +49,8 @@ pub(crate) struct ProxyParts {
     pub(crate) open_files: OnceLock<Box<dyn Fn() -> Vec<Ino> + Send + Sync>>,
     /// A command returns only when the node in use has applied it, so that stale reads show the command.
     pub(crate) peeks_own_changes: AtomicBool,
-    /// The session may have acquired something, such as a lock, since its last renewal was sent.
+    /// The session was used since its last `KeepAlive` was sent. So it may hold something new, such as a lock, and must
+    /// not be renewed as seldom as an idle session.
     pub(crate) is_active: AtomicBool,
     /// A command was refused with `NoSpace`.
     pub(crate) has_met_full_disks: AtomicBool,
@@ -111,6 +113,7 @@ impl ProxyParts {
         if within.is_some_and(|only| only != session.id) {
             return Err(Refusal::SessionEnded.into());
         }
+        // An earlier unlock whose caller has given up may still be on its way. It must not arrive after this command.
         if is_about_locks(command) {
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
@@ -127,7 +130,8 @@ impl ProxyParts {
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }
-        // If some try may still be executed, the change is dropped without being settled, which ends the lease.
+        // The node sends no invalidations for this client's own commands. So if some try may still be executed, the
+        // cache would miss that change. Dropping `own_change` without `settle` therefore ends the lease.
         let is_every_try_over =
             matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed));
         match own_change {
@@ -144,19 +148,23 @@ impl ProxyParts {
             sequence.settle();
         }
 
+        // For `peeks_own_changes`, wait until the node in use has applied the command. No read shows a `KeepAlive` or a
+        // `Closed`, so these commands need not wait.
         let is_visible = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
         let has_outcome = matches!(result, Ok(_) | Err(Failure::Refused(_)));
         if is_visible && has_outcome && self.peeks_own_changes.load(Relaxed) {
-            // A node answers a linearizable query only after it has applied the command. A failure of the query does
-            // not change the command's result.
+            // A node answers a linearizable query only after it has applied the command, so any such query will do. A
+            // failure of the query does not change the command's result.
             let _ = Box::pin(self.client.query(&Query::Usage, Freshness::Linearizable, deadline)).await;
         }
         result
     }
 
-    /// Turn what the last try has returned into the result of [`Self::submit_in_session`], and note the end of the
-    /// session. Some refusals say nothing about an earlier try. If there was an `uncertain` one, the outcome is then
-    /// unknown.
+    /// Turn the outcome of the last try into the result of [`Self::submit_in_session`]. If the session has ended, this
+    /// also records that.
+    ///
+    /// `uncertain` means that an earlier try may have been executed. Normally the cluster then answers the last try
+    /// with the stored reply. But some refusals are made without a look at the stored replies, and so become `Unknown`.
     fn interpret(
         &self,
         session: &Session,
@@ -165,20 +173,21 @@ impl ProxyParts {
     ) -> Result<Option<Reply>, Failure> {
         let Executed { outcome, uncertain } = executed?;
         match outcome {
+            // The cluster no longer knows the replies of the session.
             Err(Refusal::SessionEnded) => {
-                self.current.ended(session, self.opens.lock().len());
+                self.current.note_ended(session, self.opens.lock().len());
                 if uncertain { Err(Failure::Unknown) } else { Ok(None) }
             }
-            // The cluster still knows the replies of the ended session, and so that no try was executed.
+            // The session has ended, but the cluster still knows its replies, and has found that no try was executed.
             Err(Refusal::SessionEndedBefore) => {
-                self.current.ended(session, self.opens.lock().len());
+                self.current.note_ended(session, self.opens.lock().len());
                 Ok(None)
             }
-            // The leader refuses a command for a lack of space before the log, without looking for a stored reply.
+            // The leader checks the free space before it proposes the command.
             Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
-            // The check of a scoped certificate also comes before the log. It fails if an earlier try has removed a
-            // directory of the transaction, or if the file has left the certificate's directory since. After a refusal,
-            // the caller of a compare-and-swap would make its update a second time.
+            // A node also checks the scope of a certificate before the command is proposed. That check fails if an
+            // earlier try has removed a directory of the transaction, or if the file has left the scope since. The
+            // caller of a compare-and-swap would take the refusal for a failed update, and would update a second time.
             Err(Refusal::NoSuchInode) if uncertain && command.delivery().is_swap => Err(Failure::Unknown),
             // The cluster has deleted the reply for this number. The first copy of the request may have been executed.
             Err(Refusal::GivenUp) => Err(Failure::Unknown),

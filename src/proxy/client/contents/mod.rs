@@ -4,10 +4,11 @@
 //! single pages all over its files, and would use little of each piece. So such a read fetches only its own range. That
 //! range is cached as it is, and serves only the same range again, because a database repeats its ranges exactly.
 //!
-//! A change by another client outdates all cached bytes of the file. An own write outdates only the
+//! Bytes are cached together with a [`Head`], the version and the size of their file. A change by another client
+//! outdates all cached bytes of the file. An *own write*, a write of this client, outdates only the
 //! [blocks that it covers](super::changes). For example, after this client has written the first 4 KiB of a cached
-//! piece, the rest of the piece still serves reads. Only the [`Head`] that was cached with the piece is outdated: it
-//! has the old version, and perhaps the old size.
+//! piece, the rest of the piece still serves reads. But the `Head` of the piece is outdated: it has the old version,
+//! and perhaps the old size.
 
 use super::cache::{Cache, CacheFill, Cached, Key, Lease, Value};
 use bytes::{Bytes, BytesMut};
@@ -26,10 +27,11 @@ pub(crate) enum Needs {
     BytesAndHead,
 }
 
-/// An earlier fetch from a file. Since then, only this client has written to the file, and not to the wanted bytes.
+/// An earlier fetch from a file. Since then, only this client has written to the file, and not to the wanted bytes. So
+/// any state of the node from that fetch on has the right bytes, and a read need not wait for a write in flight.
 pub(super) struct Baseline {
-    /// Has the time of the earlier fetch. New bytes are cached with that time, so that every write since then outdates
-    /// its range of them.
+    /// The node to ask, and the time of the earlier fetch. The node may answer from a state that lacks the own writes
+    /// since that time. So the new bytes are cached as if they were that old, and those writes outdate their blocks.
     pub(super) fill: CacheFill,
     /// The version of the file at the earlier fetch.
     pub(super) version: LogIndex,
@@ -37,8 +39,8 @@ pub(super) struct Baseline {
 }
 
 impl Cache {
-    /// A range of a file, if all its bytes are cached. They belong to one version, because all are valid at the same
-    /// time.
+    /// A range of a file, if all its bytes are cached: in pieces, or as exactly this range. Pieces that were fetched at
+    /// different times still belong to one version, because all of them are valid now.
     pub(crate) fn read(&self, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let lease = self.valid_lease()?;
         let read_exact_range = || self.read_entry(&lease, &Key::Range(range), range.offset, range, needs);
@@ -54,10 +56,10 @@ impl Cache {
         }
         let cached = self.entry_despite_own_writes(&lease, &Key::Head(range.ino))?;
         let Value::Head(head) = cached.value else { return None };
-        if range.end() > head.size || lease.changes.is_written(range, cached.asked) {
+        if range.end() > head.size || lease.changes.is_written(range, cached.requested_at) {
             return None;
         }
-        let fill = CacheFill { node: lease.node?, asked: cached.asked };
+        let fill = CacheFill { node: lease.node?, requested_at: cached.requested_at };
         Some(Baseline { fill, version: head.version, dependencies: cached.dependencies.clone() })
     }
 
@@ -89,8 +91,8 @@ impl Cache {
         self.read_entry(lease, &Key::Piece(range.ino, number), number * PIECE_BYTES, range, needs)
     }
 
-    /// The beginning of a range, from the bytes that are cached under this key. These bytes begin at `start` in the
-    /// file.
+    /// The part of `range` that the cached bytes under `key` cover. `start` is the offset of those bytes in the file,
+    /// and is not above `range.offset`. `None`: nothing is cached under the key, or that part is outdated.
     fn read_entry(
         &self,
         lease: &Lease,
@@ -104,19 +106,22 @@ impl Cache {
         let position = |offset: u64| (offset - start).min(bytes.len() as u64) as usize;
         let part = bytes.slice(position(range.offset)..position(range.end()));
 
-        // A read that is cut short by the end of the file depends on the size, which any write may have changed.
+        // Any own write may change the `Head`. So no write at all is allowed if the caller needs the `Head`, or if the
+        // read is cut short by the end of the file, and so depends on the size. Otherwise only writes to `part` matter.
         let finds_end = range.end() > head.size && start + bytes.len() as u64 >= head.size;
         let is_valid = if needs == Needs::BytesAndHead || finds_end {
             lease.is_current(&cached)
         } else {
-            !lease.changes.is_written(FileRange { length: part.len() as u32, ..range }, cached.asked)
+            !lease.changes.is_written(FileRange { length: part.len() as u32, ..range }, cached.requested_at)
         };
         is_valid.then_some((*head, part))
     }
 
     /// The value for this key, if nothing but own writes has changed its file. The caller must check those writes.
     fn entry_despite_own_writes(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
-        self.entries.get(key).filter(|cached| lease.changes.are_at_most_written(&cached.dependencies, cached.asked))
+        self.entries.get(key).filter(|cached| {
+            lease.changes.are_untouched_except_by_own_writes(&cached.dependencies, cached.requested_at)
+        })
     }
 
     /// The range to fetch for a read that the cache cannot answer.
@@ -130,6 +135,7 @@ impl Cache {
         let lease = self.lease.read();
         let piece = last_piece(range);
         let has_piece = |number| self.entry_despite_own_writes(&lease, &Key::Piece(range.ino, number)).is_some();
+        // The last read that has fetched only a part of this piece. It is forgotten if another client changes the file.
         let last_miss_entry = self.entry_despite_own_writes(&lease, &Key::LastMiss(range.ino, piece));
         let last_miss = last_miss_entry.as_ref().map(|cached| &cached.value);
 
@@ -159,13 +165,16 @@ impl Cache {
     pub(crate) fn keep_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
         let dependencies = Arc::<[Object]>::from(objects);
         let keep = |key, value| {
-            self.entries.insert(key, Arc::new(Cached { asked: fill.asked, dependencies: dependencies.clone(), value }));
+            self.entries.insert(
+                key,
+                Arc::new(Cached { requested_at: fill.requested_at, dependencies: dependencies.clone(), value }),
+            );
         };
         // The bytes are copied. A slice would keep the whole response in memory after the other pieces are evicted.
         let copy = |bytes| Value::Bytes(head, Bytes::copy_from_slice(bytes));
         let end = range.offset + bytes.len() as u64;
 
-        // If the file has more bytes, this fetch can be the baseline for reading them.
+        // If the file has more bytes than these, remember the `Head`, so that this fetch can serve as a `Baseline`.
         if (bytes.len() as u64) < head.size {
             keep(Key::Head(range.ino), Value::Head(head));
         }
