@@ -15,7 +15,7 @@ pub struct EntryId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub id: EntryId,
-    /// What `raft` has encoded: the kind of the payload, the stamp and the request.
+    /// Everything of the entry except its id and its body, as the module `raft` has encoded it.
     pub command: Bytes,
     /// The bulk data, such as the bytes of a write.
     pub body: Body,

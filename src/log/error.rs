@@ -18,7 +18,7 @@ pub enum StorageError {
     /// Another process has locked the data directory (exit code 73). `holder` is its process id.
     #[error("{directory} is in use by process {holder}")]
     InUse { directory: String, holder: String },
-    /// This node never received the body of this entry, or has reclaimed it.
+    /// This node never received the body of this entry, or has freed its space.
     #[error("the body of entry {index} is not stored here")]
     NoBody { index: u64 },
 }

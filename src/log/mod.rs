@@ -1,8 +1,8 @@
 //! The Raft log of a node on disk, which is also the node's data store.
 //!
 //! The log is a sequence of *records* in large files, the *segments*. Most records are Raft entries; others store
-//! votes, truncations and purges. Entries, votes, bodies and snapshot items are opaque bytes here: this module knows
-//! neither commands nor openraft. For example, a program writes 12 KiB, and Raft makes that write entry 41:
+//! votes, and the removal of entries. Entries, votes, bodies and Raft snapshots are opaque bytes here: this module
+//! knows neither commands nor openraft. For example, a program writes 12 KiB, and Raft makes that write entry 41:
 //!
 //! 1. [`Log::append`] queues the entry. The writer thread appends a record to the newest segment, syncs the file, and
 //!    then calls the caller's callback. Only now may the node acknowledge the entry.
@@ -11,8 +11,10 @@
 //!    is the *purge point*. The body stays readable, because it is *live*: the file still refers to it.
 //! 4. The file is deleted, so the body is *dead*. [`Log::reclaim`] frees its space.
 //!
-//! A node can also store a body without its entry, for example when it installs a peer's snapshot. Such a body is an
-//! *import*. Deliberately absent: replication, and clocks, except for one short delay in the writer.
+//! A node can also store a body without its entry, for example when it installs a peer's Raft snapshot. Such a body is
+//! an *import*. In this module, "snapshot" always means a Raft snapshot.
+//!
+//! Deliberately absent: replication, and timers, except for one short delay in the writer.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -31,19 +33,21 @@
 //! * One queue and one writer thread keep entries, votes, truncations, purges and imports in order: [`memory::queue`],
 //!   [`writer`]. `append` only queues; entries are readable at once, from memory. Cost: everything that is queued stays
 //!   in memory until it is durable, so callers must limit what they have in flight.
-//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`]. Below the
-//!   purge point it is kept until [`Log::reclaim`] finds it dead.
-//! * After a failed write or sync, the log is closed for writing. Nothing of that batch is acknowledged, and nothing is
-//!   written or synced again. Reads continue. The process must end; the next start recovers the log: [`recovery`].
-//! * A reserve keeps a node usable when its disk is full: [`space`]. The space of dead bodies is released:
-//!   [`maintenance::reclaim`]. Segments that are mostly dead are compacted: [`maintenance::compact`].
+//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`]. The body
+//!   of a purged entry is kept until [`Log::reclaim`] finds it dead.
+//! * After a failed write or sync, the log is closed for writing. None of the affected records is acknowledged, and
+//!   nothing is written or synced again. Reads continue. The process must end; the next start recovers the log:
+//!   [`recovery`].
+//! * The *reserve*, a few preallocated files for future segments, keeps a node usable when its disk is full: [`space`].
+//! * The space of dead bodies is released: [`maintenance::reclaim`]. Segments that are mostly dead are compacted:
+//!   [`maintenance::compact`].
 //! * [`segment::format`] documents the layout of segments, [`snapshots::file`] that of Raft snapshots.
 //! * The disk is a trait with three implementations: [`disk::RealDisk`], [`simulated::SimulatedDisk`], and the
 //!   read-only [`disk::read_only::ReadOnlyDisk`].
 //!
 //! Cost of one durable append: its bytes, 64 to 127 bytes of header and padding, and 4 bytes for each 16 KiB of body.
-//! All entries that are queued together share one `pwritev` and one `fdatasync`. Small ones overwrite zeros that the
-//! writer has put ahead of them.
+//! All entries that are queued together share one `pwritev` and one `fdatasync`. While appends are small, the writer
+//! also writes zeros ahead of them, because a sync is faster if it only overwrites written blocks.
 
 pub mod disk;
 mod maintenance;
@@ -104,18 +108,17 @@ pub struct Log {
     runner: Arc<Runner>,
 }
 
-/// The writer, and the locks of background work. Dropped with the last clone of the log.
-///
-/// Snapshots, reclaims and the reserve have a lock each, so that they do not wait for each other.
+/// Owns the writer, and stops it when the last clone of the log is dropped. Also holds the locks of background work:
+/// snapshots, reclaims and the reserve have a lock each, so that they do not wait for each other.
 struct Runner {
     shared: Arc<Shared>,
     /// The thread that runs the writer, with [`Threading::Own`].
     thread: Option<JoinHandle<()>>,
-    /// The writer itself, with [`Threading::Pumped`].
+    /// The writer itself, with [`Threading::Pumped`]: it has no thread, and works only during [`Log::pump`].
     pumped: Mutex<Option<Writer>>,
     /// Held while a snapshot is written or opened.
     snapshot_lock: Mutex<()>,
-    /// `None` if there is no snapshot, or if its file must be checked first.
+    /// The cached id of the newest snapshot. `None`: there is no snapshot, or its file must be read to find out.
     newest_snapshot: Mutex<Option<SnapshotId>>,
     /// Held during [`Log::reclaim`].
     reclaim_lock: Mutex<()>,
@@ -126,6 +129,7 @@ struct Runner {
 impl Drop for Runner {
     fn drop(&mut self) {
         self.shared.close();
+        // A writer without a thread must write the rest of its queue here.
         if let Some(writer) = self.pumped.get_mut() {
             while writer.pump() {}
         }
@@ -143,9 +147,11 @@ impl Drop for Runner {
 }
 
 impl Log {
-    /// Open the log in `dir`, or create it. The caller must hold the lock of the directory. A torn write at the end is
-    /// cut off, and a copy of it is kept; corruption is an error. Bodies are read only at the end of the log, where no
-    /// later record proves that they were synced.
+    /// Open the log in `dir`, or create it. The caller must hold the lock of the directory.
+    ///
+    /// A *torn write* is an unacknowledged write at the end of the log that a crash has interrupted. It is cut off, and
+    /// a copy of it is kept. Damage to acknowledged records is an error. Opening verifies only the last bodies of the
+    /// log, which may be torn because no later record proves that they were synced.
     pub fn open(dir: &Path) -> Result<Log, StorageError> {
         Log::open_with_peers(dir, &|_| Vec::new())
     }
@@ -179,7 +185,7 @@ impl Log {
             || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
         let copy_before = newest_torn_copy();
 
-        // On this disk, the repairs of recovery stay in memory. So its messages about them would be untrue.
+        // Recovery logs the repairs that it makes. On this disk they change no file, so those messages are suppressed.
         let log = tracing::subscriber::with_default(NoSubscriber::new(), || Log::open_on(disk.clone(), options))?;
         let ends_in_torn_write = newest_torn_copy() != copy_before;
         Ok((log, ends_in_torn_write))
@@ -192,7 +198,7 @@ impl Log {
         Ok((Log::start(Arc::new(disk), options, memory, tail)?, damage))
     }
 
-    /// Start the writer of a recovered log.
+    /// Start the writer of a recovered log. `tail` is the place in the last segment where the writer continues.
     fn start(disk: Arc<dyn Disk>, options: Options, memory: Memory, tail: Tail) -> Result<Log, StorageError> {
         let threading = options.threading;
         let shared = Arc::new(Shared::new(disk, options, memory));
@@ -245,6 +251,7 @@ impl Log {
             }
             match &entry.body {
                 Body::Bytes(body) => self.shared.check_size("an entry", entry.command.len(), body.len())?,
+                // A body of length 0 needs no bytes.
                 Body::Absent(0) => self.shared.check_size("an entry", entry.command.len(), 0)?,
                 Body::Absent(_) => return Err(self.shared.invalid_call(format!("entry {index} has no body"))),
             }
@@ -274,8 +281,8 @@ impl Log {
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);
-        // A writer that is not idle finds the new value by itself. Waking it a second time for each entry would take
-        // time from other work.
+        // Only an idle writer waits without a time limit; any other finds the new value by itself. The append of an
+        // entry has woken the writer already, and a second wake-up for each entry would take time from other work.
         if memory.is_writer_idle {
             self.shared.wake();
         }
@@ -283,15 +290,15 @@ impl Log {
 
     /// The last entry that is known to be committed, but at most the last durable one.
     pub fn committed(&self) -> Option<EntryId> {
-        self.shared.memory.lock().committed()
+        self.shared.memory.lock().durable_committed()
     }
 
     /// Remove all entries after `last`, or all if it is `None`. Ordered with the appends.
     pub fn truncate_after(&self, last: Option<EntryId>, done: Done) {
         self.shared.submit(done, |memory| {
-            let next = last.map_or(0, |last| last.index + 1).max(memory.index.first());
-            if next < memory.index.next() {
-                memory.truncate(next);
+            let first_removed = last.map_or(0, |last| last.index + 1).max(memory.index.first());
+            if first_removed < memory.index.next() {
+                memory.truncate(first_removed);
             }
             Ok(())
         });
@@ -301,8 +308,9 @@ impl Log {
     /// `upto` may be after the last entry, when a snapshot was installed: then the log is empty and continues after
     /// `upto`.
     ///
-    /// If the log does not hold `upto` itself, its entries after the committed point may belong to another history.
-    /// They are removed with their bodies.
+    /// If the log does not hold the entry `upto`, the snapshot came from another node, whose log may differ from this
+    /// one. Then only the entries that are known to be committed are certainly right. The later entries are truncated
+    /// first, so that their bodies are not kept.
     pub fn purge(&self, upto: EntryId, done: Done) {
         self.shared.submit(done, |memory| {
             if memory.index.purged.is_some_and(|purged| purged.index >= upto.index) {
@@ -311,14 +319,15 @@ impl Log {
 
             let lacks_upto = upto.index >= memory.index.first() && memory.index.id(upto.index) != Some(upto);
             if lacks_upto {
-                let first_uncommitted = memory.committed().map_or(0, |committed| committed.index + 1);
-                let keep_below = first_uncommitted.max(memory.index.first());
-                if keep_below < memory.index.next() {
-                    memory.truncate(keep_below);
+                let first_uncommitted = memory.durable_committed().map_or(0, |committed| committed.index + 1);
+                let first_removed = first_uncommitted.max(memory.index.first());
+                if first_removed < memory.index.next() {
+                    memory.truncate(first_removed);
                 }
             }
 
             memory.index.purge(upto);
+            // A snapshot covers the purged entries, so they count as durable.
             memory.durable_next = memory.durable_next.max(upto.index + 1);
             memory.push(Job::Purge { upto });
             Ok(())
@@ -359,8 +368,8 @@ impl Log {
         self.shared.cached_body(index, offset, length)
     }
 
-    /// Whether the body of this entry is stored. After a restart this may also be true for a reclaimed body, until the
-    /// next [`Log::reclaim`]; reading it returns `NoBody`.
+    /// Whether the body of this entry is stored. A reclaim leaves no record, so after a restart this may be true again
+    /// for a reclaimed body, until the next [`Log::reclaim`]. Reading a body whose space was freed returns `NoBody`.
     pub fn has_body(&self, index: u64) -> bool {
         self.shared.has_body(index)
     }
@@ -388,8 +397,8 @@ impl Log {
         });
     }
 
-    /// Change the shared state, and wait until everything that is queued by then is durable.
-    fn barrier(&self, change: impl FnOnce(&mut Memory)) -> Result<(), StorageError> {
+    /// Run `change` on the log in memory, and block until everything that is queued by then is durable.
+    fn submit_and_wait(&self, change: impl FnOnce(&mut Memory)) -> Result<(), StorageError> {
         let (send, receive) = std::sync::mpsc::channel();
         let done: Done = Box::new(move |result| drop(send.send(result)));
         self.shared.submit(done, |memory| {
@@ -397,7 +406,7 @@ impl Log {
             Ok(())
         });
 
-        // A pumped log has no thread that would write the queue.
+        // If the writer has no thread of its own, run it here, or the wait below would never end.
         while self.pump() {}
         match receive.recv() {
             Ok(Ok(())) => Ok(()),

@@ -10,12 +10,13 @@ pub struct Options {
     /// The most bytes of recent entries that are kept in memory. The cache also limits the number of entries. Entries
     /// that are not durable yet stay in memory even beyond these limits.
     pub cache_bytes: usize,
-    /// The source of the salts in the checksums of new segments. It must differ each time a directory is opened.
+    /// Each new segment gets a random *salt*, which is part of its checksums, so that old records in a reused file are
+    /// invalid. The salts are derived from this seed, so it must differ each time a directory is opened.
     pub seed: u64,
     pub threading: Threading,
 }
 
-/// Who runs the writer.
+/// Who runs the *writer*, the part of the log that writes the queued records and syncs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threading {
     /// The log starts a thread for the writer.

@@ -1,11 +1,13 @@
 //! Reads entries and bodies: recent ones from the cache, others from their segments, with all checksums verified.
 //!
-//! A read has two steps. It looks up where the data is, under the lock of [`Memory`]. Then it reads the disk without
-//! that lock, so that appends do not wait. The data may therefore vanish between the steps. For example, a reader finds
-//! the position of body 41, a reclaim punches a hole there, and the reader gets zeros with wrong checksums. So after a
-//! failed read, the code checks whether the data was purged or reclaimed, before it reports damage.
+//! A read has two steps. Under the lock of [`Memory`], it looks up where the data is. Then it reads the disk without
+//! that lock, so that appends do not wait. The data may therefore vanish between the steps: an entry may be *purged*
+//! (removed from the beginning of the Raft log), and a body that no file uses may be *reclaimed* (its space is freed).
+//! For example, a reader finds the position of body 41, a reclaim punches a hole there, and the reader gets zeros with
+//! wrong checksums. So a failed read is reported as damage only if the data was neither purged nor reclaimed.
 //!
-//! A damaged body may have an intact copy, which was imported from a peer. Reads then return that copy.
+//! An *import* is a body that is stored in a record of its own, without its entry. To repair a damaged body, a node
+//! imports an intact copy from a peer. Reads then return that copy.
 
 use std::sync::Arc;
 
@@ -33,7 +35,7 @@ enum BodySource {
 }
 
 impl Shared {
-    /// See [`Log::entries`](super::Log::entries).
+    /// The entries of `from..to` that the log holds, up to `bytes_max` of them but at least one entry.
     pub fn entries(&self, from: u64, to: u64, bytes_max: usize, with_bodies: bool) -> Result<Vec<Entry>, StorageError> {
         loop {
             let located = self.locate_entries(from, to, bytes_max, with_bodies)?;
@@ -41,7 +43,8 @@ impl Shared {
             let entries: Result<_, _> =
                 located.into_iter().map(|(id, source)| self.read_entry(id, source, with_bodies)).collect();
 
-            // If entries were purged and reclaimed during the read, try again: the rest of the range is still there.
+            // The read may have failed because its first entries were purged and reclaimed meanwhile. Then the next
+            // round begins at the first entry that is left.
             let was_purged = entries.is_err() && self.memory.lock().index.first() > first_located;
             if !was_purged {
                 return entries;
@@ -74,7 +77,7 @@ impl Shared {
 
             let source = match memory.cache.get(index) {
                 Some(cached) => EntrySource::Memory { command: cached.command.clone(), body: cached.body.clone() },
-                None => EntrySource::Disk(self.segment(&memory, &slot.position, index)?, slot.position),
+                None => EntrySource::Disk(self.segment_at(&memory, &slot.position, index)?, slot.position),
             };
             located.push((id, source));
         }
@@ -82,7 +85,7 @@ impl Shared {
     }
 
     /// The segment that holds the record at `position`. `index` is only for the error.
-    pub fn segment(&self, memory: &Memory, position: &Position, index: u64) -> Result<Arc<Segment>, StorageError> {
+    pub fn segment_at(&self, memory: &Memory, position: &Position, index: u64) -> Result<Arc<Segment>, StorageError> {
         memory.segments.get(&position.segment).cloned().ok_or_else(|| StorageError::Damaged {
             file: self.disk.path_of(&segment_name(position.segment)),
             offset: position.offset as u64,
@@ -99,7 +102,7 @@ impl Shared {
             }
             EntrySource::Disk(segment, position) => {
                 let (command, body) = match segment.read_record(&position, RecordKind::Entry, id, with_body) {
-                    Err(damaged) if with_body => self.read_repaired(&segment, &position, id, damaged)?,
+                    Err(damaged) if with_body => self.read_with_imported_body(&segment, &position, id, damaged)?,
                     other => other?,
                 };
                 let body = if with_body { Body::Bytes(body) } else { Body::Absent(position.body_bytes) };
@@ -108,9 +111,10 @@ impl Shared {
         }
     }
 
-    /// Read the command and the body of an entry whose record has failed with the error `damaged`. If only the body is
-    /// damaged, and an imported body matches the record's checksums, the import is used. Otherwise this is an error.
-    pub fn read_repaired(
+    /// Return the command of an entry together with its imported body, after the read of the entry's whole record has
+    /// failed with the error `damaged`. The record's command and *head* (its header and the checksums of its body) must
+    /// still be intact. Returns `damaged` if there is no import that matches those checksums.
+    pub fn read_with_imported_body(
         &self,
         segment: &Segment,
         position: &Position,
@@ -150,22 +154,24 @@ impl Shared {
         self.body_length(index).is_some()
     }
 
+    /// The length of the body of this entry, whether the entry is in the Raft log, purged, or its body imported. `None`
+    /// if no body is stored.
     pub fn body_length(&self, index: u64) -> Option<u32> {
         let memory = self.memory.lock();
         let in_log = memory.index.slot(index).map(|slot| slot.position.body_bytes).filter(|length| *length > 0);
         in_log.or_else(|| memory.index.body(index).map(|body| body.position.body_bytes))
     }
 
-    /// See [`Log::read_body`](super::Log::read_body).
+    /// Read `length` bytes at `offset` of the body of entry `index`.
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
         let source = self.locate_body(index)?;
-        let stored = match &source {
+        let body_bytes = match &source {
             BodySource::Memory(bytes) => bytes.len() as u32,
             BodySource::Disk(_, body) => body.position.body_bytes,
             BodySource::None => return Err(StorageError::NoBody { index }),
         };
-        let Some(to) = offset.checked_add(length).filter(|to| *to <= stored) else {
-            let why = format!("bytes {offset}+{length} of the body of entry {index}, which has {stored}");
+        let Some(to) = offset.checked_add(length).filter(|to| *to <= body_bytes) else {
+            let why = format!("bytes {offset}+{length} of the body of entry {index}, which has {body_bytes}");
             return Err(self.invalid_call(why));
         };
 
@@ -181,6 +187,7 @@ impl Shared {
         }
     }
 
+    /// Like [`read_body`](Self::read_body), but `None` unless these bytes are in memory.
     pub fn cached_body(&self, index: u64, offset: u32, length: u32) -> Option<Bytes> {
         let BodySource::Memory(bytes) = self.locate_body(index).ok()? else { return None };
         let range = offset as usize..offset.checked_add(length)? as usize;
@@ -202,7 +209,7 @@ impl Shared {
         }
     }
 
-    /// Where to read this body: from memory if it is cached or still queued, and otherwise from its segment.
+    /// Where to read this body: from memory if it is cached or waits to be written, and otherwise from its segment.
     fn source_of(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
         if body.kind == RecordKind::Entry
             && let Some(cached) = memory.cache.get(index)
@@ -214,7 +221,7 @@ impl Shared {
         {
             return Ok(BodySource::Memory(queued.body.clone()));
         }
-        Ok(BodySource::Disk(self.segment(memory, &body.position, index)?, body))
+        Ok(BodySource::Disk(self.segment_at(memory, &body.position, index)?, body))
     }
 
     /// Handle a body whose read has failed with the error `damaged`. Returns bytes `from..to` of an imported copy if

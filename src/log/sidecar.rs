@@ -12,9 +12,9 @@ use bytes::Bytes;
 use std::io::{self, IoSlice};
 
 const CLOCK: &str = "clock";
-/// The content and its head fit in one sector, which a disk writes completely or not at all.
+/// Small enough that the whole file fits in one sector, which a disk writes completely or not at all.
 const CONTENT_BYTES_MAX: usize = 256;
-/// Bytes of the length and the checksum.
+/// Bytes of the length and the checksum, which precede the content.
 const HEAD_BYTES: usize = 8;
 
 impl Log {
@@ -35,7 +35,7 @@ impl Log {
         let mut bytes = vec![0; file_bytes as usize];
         file.read_at(0, &mut bytes).ok()?;
 
-        // The end of an earlier, longer content may follow the content.
+        // A write does not truncate the file, so the content may be followed by the rest of an earlier, longer one.
         let (length, rest) = bytes.split_first_chunk::<4>()?;
         let (crc, rest) = rest.split_first_chunk::<4>()?;
         let content = rest.get(..u32::from_le_bytes(*length) as usize)?;

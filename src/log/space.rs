@@ -5,14 +5,15 @@
 //! other program can take them. Each new segment is made from a spare, and [`Log::replenish`](super::Log::replenish)
 //! creates new spares while the disk has space.
 //!
-//! If a snapshot or the copy of a torn write finds the disk full, it deletes a spare and tries again. It never deletes
-//! the last spare, which is kept for votes and for entries that free space.
+//! Other files of the log may use the reserve too: a Raft snapshot, and the copy that recovery keeps of an interrupted
+//! write. If writing such a file finds the disk full, the log deletes a spare and tries again. It never deletes the
+//! last spare, which is kept for votes and for entries that free space.
 //!
-//! When a spare becomes a segment, its blocks suffice, but its new name may need another block: XFS and ext4 extend a
+//! When a spare is renamed to a segment, its content needs no new blocks, but its new name may: XFS and ext4 extend a
 //! directory by a block. XFS also needs some blocks to punch a hole. For these cases there is the *slack*, a small file
 //! that is deleted when a rename or a hole finds the disk full.
 //!
-//! `raft` decides who may use how much of the reserve: see [`FreeSpace`].
+//! The module `raft` decides which entries may use the reserve, by the numbers in [`FreeSpace`].
 //!
 //! Cost: two segments per node (128 MiB), plus one and a half times the size of the Raft snapshot if that is large.
 //! On file systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
@@ -25,7 +26,7 @@ use super::error::{StorageError, is_full};
 use super::memory::queue::{Memory, Shared};
 use parking_lot::MutexGuard;
 
-/// Minimum number of spare segments: one to free space with, one for votes.
+/// Minimum number of spares: one for entries that free space, and one for votes.
 const RESERVE_SEGMENTS: u64 = 2;
 /// A spare is created only if a 16th of a segment then stays free, as headroom for the file system itself.
 const HEADROOM_DIVISOR: u64 = 16;
@@ -59,18 +60,18 @@ pub enum ReserveStep {
 struct UnusedSpace {
     /// Free bytes of the disk.
     disk_bytes: u64,
-    /// The number of spares, including those that are becoming segments.
+    /// The number of spares, including those that the writer is turning into segments.
     segments: u64,
-    /// Free bytes of the active segment.
+    /// Free bytes of the *active* segment, to which the writer appends.
     active_bytes: u64,
 }
 
-/// The state of the spares at one moment. The free bytes of the disk depend on it.
+/// The state of the spares at one moment. A measurement of the disk's free bytes is valid only together with it.
 #[derive(PartialEq)]
 struct SpareCount {
-    /// The number of spares, including those that are becoming segments.
+    /// The number of spares, including those that the writer is turning into segments.
     segments: u64,
-    /// See [`Memory::free_before_spare`].
+    /// While a new spare is being allocated: the free bytes of the disk before the allocation began.
     free_before_spare: Option<u64>,
 }
 
@@ -81,15 +82,15 @@ impl SpareCount {
     }
 }
 
-/// Do the work. If the disk is full, call `release` to free some of the reserve and try again, until `release` returns
-/// false.
-pub fn retry_when_full<T>(release: &dyn Fn() -> bool, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+/// Do the work. If the disk is full, call `make_room` to free some of the reserve, and try again. `make_room` returns
+/// false if it could free nothing, which ends the attempts.
+pub fn retry_when_full<T>(make_room: &dyn Fn() -> bool, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         let result = work();
         if !result.as_ref().is_err_and(is_full) {
             return result;
         }
-        let has_freed_space = release();
+        let has_freed_space = make_room();
         if !has_freed_space {
             return result;
         }
@@ -106,8 +107,8 @@ pub fn rename(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
     with_slack(disk, || disk.rename(from, to))
 }
 
-/// Allocate all blocks of a file. Succeeds on a full disk if they are allocated already; XFS (`xfs_alloc_file_space`)
-/// reports an error in that case, because it first requires free space for the whole range.
+/// Allocate the first `bytes` of a file. On a full disk, XFS (`xfs_alloc_file_space`) fails even if all these blocks
+/// are allocated already, because it first requires free space for the whole range. That case counts as a success.
 pub fn allocate(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
     match file.preallocate(bytes) {
         Err(error) if is_full(&error) && file.length()? >= bytes && file.allocated()? >= bytes => Ok(()),
@@ -120,7 +121,7 @@ pub fn is_spare(name: &str) -> bool {
     name.ends_with(SPARE)
 }
 
-/// Name of a spare. `sequence` is that of the segment from which it is recycled, if any.
+/// Name of a spare. A spare that is recycled from an old segment keeps that segment's `sequence` number.
 pub fn spare_name(sequence: u32) -> String {
     format!("{sequence:016}{SPARE}")
 }
@@ -137,7 +138,8 @@ pub fn delete_spare_of(disk: &dyn Disk) -> bool {
 }
 
 impl Shared {
-    /// The intended number of spares: the minimum, and more if the next snapshot is expected to be large.
+    /// The intended number of spares: the minimum, and enough for the next Raft snapshot if that is large. The next
+    /// snapshot is expected to have one and a half times the size of the last one.
     pub fn spares_wanted(&self) -> usize {
         let last_snapshot_bytes = self.snapshot_bytes.load(Ordering::Relaxed);
         let next_snapshot_bytes = last_snapshot_bytes + last_snapshot_bytes / 2;
@@ -154,7 +156,7 @@ impl Shared {
         let unused = self.unused_space();
         let disk_bytes = unused.disk_bytes.saturating_add(freed_bytes);
 
-        // Only whole segments count, because smaller ones cannot be allocated.
+        // A segment is allocated as a whole, so free bytes count only as far as they make whole segments.
         let new_segments = disk_bytes.saturating_sub(segment_bytes / HEADROOM_DIVISOR) / segment_bytes;
         let segments = new_segments + unused.segments;
         let all = segments * segment_bytes + unused.active_bytes;
@@ -174,7 +176,8 @@ impl Shared {
                 0
             });
 
-            // The disk was asked without the lock. If the spares have changed meanwhile, ask again.
+            // The free bytes were measured without the lock. If the spares have changed meanwhile, a spare could count
+            // twice or not at all, so measure again.
             let memory = self.memory.lock();
             let after = SpareCount::of(&memory);
             if after != before {
@@ -182,8 +185,8 @@ impl Shared {
                 continue;
             }
 
-            // A spare that is being allocated is not counted yet, but has taken up to one segment from the disk. Add
-            // that space again.
+            // A spare that is being allocated is not among `segments` yet, but has already taken an unknown part of a
+            // segment from the disk. Give back a whole segment, but claim no more than was free before the allocation.
             if let Some(free_before_spare) = after.free_before_spare {
                 disk_bytes = free_before_spare.min(disk_bytes + self.options.segment_bytes);
             }
@@ -191,7 +194,7 @@ impl Shared {
         }
     }
 
-    /// Bytes that a snapshot may use: the free space, and the reserve except for its last segment.
+    /// Bytes that a Raft snapshot may use: the free space, and the reserve except for its last segment.
     pub fn space_for_snapshot(&self) -> u64 {
         let spares = self.memory.lock().spares.len() as u64;
         self.disk.free_bytes().unwrap_or(0) + spares.saturating_sub(1) * self.options.segment_bytes
@@ -244,6 +247,7 @@ impl Shared {
         if !has_slack && free_bytes() >= 2 * slack_bytes {
             Some(ReserveStep::CreateSlack)
         } else if spares > wanted + 1 {
+            // One surplus spare is tolerated.
             Some(ReserveStep::DeleteSpare)
         } else if spares < wanted && free_bytes() >= segment_bytes + segment_bytes / HEADROOM_DIVISOR {
             Some(ReserveStep::CreateSpare)
@@ -258,20 +262,20 @@ impl Shared {
         created.map_err(|e| self.disk.io_error("allocate", SLACK, e))
     }
 
-    /// Take a spare for the next segment, and return its name. If there is none, first wait for a spare that another
-    /// thread may be creating.
+    /// Take a spare for the next segment, and return its name.
     ///
-    /// In that case a guard is returned too, which prevents the creation of further spares. So a caller that has to
-    /// create its segment without a spare does not lose the last free bytes to a spare.
+    /// If there is none, another thread may be creating one. So this waits for the allocation lock, and looks again. It
+    /// then also returns the guard of that lock. A caller that still has no spare must allocate its segment from the
+    /// free bytes of the disk, and the guard keeps a new spare from taking these bytes first.
     pub fn take_spare(&self) -> (Option<String>, Option<MutexGuard<'_, ()>>) {
         if let Some(spare) = self.pop_spare() {
             return (Some(spare), None);
         }
-        let creating = self.creating.lock();
-        (self.pop_spare(), Some(creating))
+        let guard = self.allocation_lock.lock();
+        (self.pop_spare(), Some(guard))
     }
 
-    /// Remove a spare from the list, and count it as a segment in progress.
+    /// Remove a spare from the list. It still counts as unused space until the writer has made it a segment.
     fn pop_spare(&self) -> Option<String> {
         let mut memory = self.memory.lock();
         let spare = memory.spares.pop()?;
@@ -293,11 +297,12 @@ impl Shared {
         }
     }
 
-    /// Turn free space into a spare. `make` allocates the file, and returns its name if it has become a spare.
+    /// Add a spare to the reserve. `make` allocates the file, and returns its name, or `None` if it has made no spare.
     pub fn add_spare<E>(&self, make: impl FnOnce() -> Result<Option<String>, E>) -> Result<(), E> {
-        let _one_at_a_time = self.creating.lock();
-        let free = self.disk.free_bytes().ok();
-        self.memory.lock().free_before_spare = free;
+        let _one_at_a_time = self.allocation_lock.lock();
+        // `unused_space` needs this value while `make` runs.
+        let free_bytes = self.disk.free_bytes().ok();
+        self.memory.lock().free_before_spare = free_bytes;
 
         let made = make();
 
@@ -315,7 +320,8 @@ impl Shared {
         let temporary = format!("{name}.tmp");
         let file = self.disk.create(&temporary).map_err(|e| self.disk.io_error("create", &temporary, e))?;
         if let Err(error) = self.complete_spare(&*file, &temporary, &name) {
-            // A partial spare must not occupy space. If this fails, the next start removes it.
+            // A partial spare must not occupy space. The file has one of two names, depending on the step that failed.
+            // If the removal fails too, the next start removes a file with the temporary name.
             let _ = self.disk.remove(&temporary).or_else(|_| self.disk.remove(&name));
             return Err(error);
         }

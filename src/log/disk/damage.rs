@@ -1,5 +1,6 @@
-//! Damage for tests: flipped bits in the files of a real directory. No other byte is written, because the node may be
-//! writing to the same file. Simulated disks have [`flip_bit`](super::simulated::SimulatedDisk::flip_bit) instead.
+//! Damage for tests: flips bits in the files of a real log directory. Only the damaged byte is written, and not the
+//! whole file, because a running node may be writing to the same file. Simulated disks have
+//! [`flip_bit`](super::simulated::SimulatedDisk::flip_bit) instead.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 #[doc(hidden)]
 pub use {damage_bytes as rot, occurrences as places};
 
-/// Flip a bit of these bytes wherever they occur in the segments of a log.
+/// Wherever these bytes occur in the segments of a log, flip a bit in the fourth of them.
 pub fn damage_bytes(log: &Path, bytes: &[u8]) {
     flip_at(log, bytes, |_content, found_at| found_at + 3);
 }
@@ -17,13 +18,13 @@ pub fn damage_bytes(log: &Path, bytes: &[u8]) {
 /// Flip a bit in the header of each record that contains these bytes.
 pub fn damage_header(log: &Path, bytes: &[u8]) {
     flip_at(log, bytes, |content, found_at| {
-        // A record begins with this magic. Its byte 20 belongs to the term.
+        // The header of a record begins with `kREC`. Byte 20 of the header is part of the entry's term.
         let record_at = content[..found_at].windows(4).rposition(|word| word == b"kREC").unwrap();
         record_at + 20
     });
 }
 
-/// Flip a bit in the middle of the newest snapshot.
+/// Flip a bit in the middle of the newest Raft snapshot.
 pub fn damage_snapshot(log: &Path) {
     let paths = fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
     // A running node may be writing the next one, under a temporary name.
@@ -52,13 +53,14 @@ fn flip_at(log: &Path, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) {
     assert!(found > 0, "{} does not contain these bytes", log.display());
 }
 
-fn flip(file: &Path, content: &[u8], position: usize) {
-    let open = File::options().write(true).open(file).unwrap();
-    open.write_all_at(&[content[position] ^ 4], position as u64).unwrap();
+/// Flip one bit of the byte at `position`. `content` is what the file contains.
+fn flip(path: &Path, content: &[u8], position: usize) {
+    let file = File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[content[position] ^ 0b100], position as u64).unwrap();
 }
 
-/// The positions at which `bytes` occur in `content`. The search is in this crate, because the crate of the tests is
-/// not optimized.
+/// The positions at which `bytes` occur in `content`. Tests search whole segments with it. The crate of the tests is
+/// compiled without optimization, so the search is in this crate, and is never inlined into the tests.
 #[inline(never)]
 pub fn occurrences(content: &[u8], bytes: &[u8]) -> Vec<usize> {
     (0..content.len()).filter(|at| content[*at] == bytes[0] && content[*at..].starts_with(bytes)).collect()

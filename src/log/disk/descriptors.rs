@@ -1,8 +1,8 @@
 //! Limits the number of open file descriptors of the log.
 //!
-//! A terabyte has 16,000 segments, which may be more files than a process can open. So the log *releases* each sealed
-//! segment: it closes the file and remembers the path. A later read opens the file again, and puts the descriptor into
-//! a [`Pool`] for further reads. When the pool is full, it drops its oldest descriptor.
+//! A terabyte has 16,000 segments, which may be more files than a process can open. So the log *releases* each segment
+//! that is full: it closes the file and remembers the path. A later read opens the file again, and puts the descriptor
+//! into a [`Pool`] for further reads. When the pool is full, it drops its oldest descriptor.
 //!
 //! A released file must keep its name. Before the log renames or removes one, it calls [`Descriptor::keep_open`].
 
@@ -19,7 +19,7 @@ pub const POOL_FILES_MAX: usize = 256;
 /// The pool also takes at most a 16th of the process's limit on open files.
 const POOL_LIMIT_DIVISOR: usize = 16;
 
-/// Keeps those released files open that were opened last. Clones share the pool.
+/// Holds the descriptors of the released files that were opened again most recently. Clones share the pool.
 #[derive(Clone, Default)]
 pub struct Pool {
     /// Newest first.
@@ -46,7 +46,8 @@ pub struct Descriptor {
 
 enum Handle {
     Open(Arc<File>),
-    /// `file` stays valid while the pool or a current user holds the descriptor.
+    /// The file is opened at `path` on demand. `file` is the result of the last such opening. It stays valid while the
+    /// pool or a running read holds the descriptor.
     Released {
         path: PathBuf,
         file: Weak<File>,
@@ -87,8 +88,8 @@ impl Descriptor {
         *self.handle.lock() = Handle::Released { path, file: Weak::new() };
     }
 
-    /// Hold the file open from now on. It leaves the pool, because a descriptor there would keep the file's space
-    /// allocated after its removal.
+    /// Hold the file open from now on, so that it stays readable without its name. The descriptor leaves the pool:
+    /// there it would outlive this value, and so keep the space of a removed file allocated.
     pub fn keep_open(&self) -> io::Result<()> {
         let file = self.file()?;
         self.pool.remove(&file);

@@ -17,6 +17,7 @@ const PID_BYTES: usize = 20;
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
 #[derive(Debug)]
 pub struct DirectoryLock {
+    /// The locked file. `None`: a reader has found no file to lock.
     _file: Option<File>,
 }
 
@@ -35,8 +36,8 @@ impl DirectoryLock {
             Err(error) => return Err(io("lock", error.into())),
         }
 
-        // The id is overwritten in place with a fixed length: on a full disk, a truncated file could not get its block
-        // back.
+        // The id has a fixed length, so that it can overwrite the previous id in place. Truncating the file instead
+        // would release its block, and on a full disk the write could then fail.
         write!(file, "{:<PID_BYTES$}", std::process::id()).map_err(|e| io("write", e))?;
         Ok(DirectoryLock { _file: Some(file) })
     }

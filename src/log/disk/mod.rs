@@ -42,9 +42,9 @@ use descriptors::{Descriptor, Pool};
 const SLICES_MAX: usize = 1024;
 /// Alignment of offsets, lengths and addresses of direct reads. It suffices for all disks.
 const DIRECT_ALIGN: usize = 4096;
-/// The largest page of an ARM kernel.
+/// The largest size of a page in the page cache, which some ARM kernels use.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
-/// The number of blocks of a file is final this long after a change. ZFS counts new blocks some seconds late.
+/// ZFS counts the new blocks of a file some seconds late. This long after a change, the count is taken as final.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 
 /// A flat directory of files. Names contain no separators.
@@ -62,8 +62,8 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self) -> io::Result<()>;
     /// Bytes that are free for new files; 0 if no file can be created.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// The length of a file. For callers that ask so often that the kernel has the answer in memory, and so does not
-    /// wait for the disk.
+    /// The length of a file. Meant for files that are checked so often that the kernel has their metadata in its cache,
+    /// so the call is not expected to wait for the disk.
     fn cached_length(&self, name: &str) -> io::Result<u64> {
         self.open(name)?.length()
     }
@@ -103,8 +103,9 @@ pub trait DiskFile: Send + Sync {
     fn has_name(&self, _name: &str) -> io::Result<bool> {
         Ok(true)
     }
-    /// Allow the file to be closed between uses, and to be opened again by this name. The file must be durable, and
-    /// must keep the name until [`keep_open`](Self::keep_open).
+    /// Allow the file to be closed between uses, and to be opened again by this name, because a log may have more files
+    /// than the process has descriptors. The file must be durable, and must keep the name until
+    /// [`keep_open`](Self::keep_open).
     fn release(&self, _name: &str) {}
     /// Undo [`release`](Self::release): hold a descriptor again, so that the file can be renamed or removed.
     fn keep_open(&self) -> io::Result<()> {
@@ -112,9 +113,13 @@ pub trait DiskFile: Send + Sync {
     }
 }
 
-/// A directory of the host. Methods that may wait for the disk first call [`before_disk`], for the report of stalls.
+/// A directory of the host.
+///
+/// The thread that runs a node's tasks must never wait for the disk. So methods that may wait first call
+/// [`before_disk`], which reports such a defect in debug builds.
 pub struct RealDisk {
     directory: Arc<Path>,
+    /// Keeps a limited number of the [released](DiskFile::release) files open.
     pool: Pool,
 }
 
@@ -203,14 +208,15 @@ pub fn lacks_inodes(disk: &StatVfs) -> bool {
 struct RealFile {
     directory: Arc<Path>,
     descriptor: Descriptor,
-    /// The result of `allocated`, cached until the file changes, because each `df` asks all segments.
+    /// The cached result of [`DiskFile::allocated`]. Each `df` on a mount asks for it for all segments, so it is kept
+    /// until the file changes.
     allocated: Mutex<Option<u64>>,
 }
 
 impl DiskFile for RealFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         before_disk();
-        self.change(|file| match fallocate(file, FallocateFlags::empty(), 0, bytes) {
+        self.change_blocks(|file| match fallocate(file, FallocateFlags::empty(), 0, bytes) {
             // File systems without fallocate work too; there, segments grow as they are written.
             Err(rustix::io::Errno::OPNOTSUPP) if file.metadata()?.len() < bytes => file.set_len(bytes),
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
@@ -221,11 +227,11 @@ impl DiskFile for RealFile {
     fn write_at(&self, mut offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         before_disk();
         let mut rest = slices;
-        // This skips empty slices at the start.
+        // Advancing by 0 skips empty slices at the start. With only empty slices, the loop would fail with `WriteZero`.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             let count = rest.len().min(SLICES_MAX);
-            let written = match self.change(|file| Ok(rustix::io::pwritev(file, &rest[..count], offset)?)) {
+            let written = match self.change_blocks(|file| Ok(rustix::io::pwritev(file, &rest[..count], offset)?)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 other => other?,
@@ -249,18 +255,19 @@ impl DiskFile for RealFile {
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
         before_disk();
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        self.change(|file| match fallocate(file, flags, offset, bytes) {
+        self.change_blocks(|file| match fallocate(file, flags, offset, bytes) {
             Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(offset, bytes),
             other => Ok(other?),
         })
     }
 
-    /// On file systems without direct reads, drops the pages from the cache first.
     fn read_past_cache(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         before_disk();
         match self.read_directly(offset, buffer) {
+            // EIO is the disk's own answer. Any other error may mean that the file system has no direct reads. Then
+            // drop the range from the page cache, and read it normally.
             Err(error) if error.raw_os_error() != Some(libc::EIO) => {
-                // The kernel drops only the pages that lie wholly in the range.
+                // The kernel drops only the pages that lie wholly in the range, so widen it to whole pages.
                 let start = offset - offset % PAGE_BYTES_MAX;
                 let end = (offset + buffer.len() as u64).next_multiple_of(PAGE_BYTES_MAX);
                 let length = NonZeroU64::new(end - start);
@@ -283,7 +290,8 @@ impl DiskFile for RealFile {
         let metadata = self.descriptor.metadata()?;
         // `st_blocks` counts units of 512 bytes.
         let bytes = metadata.blocks() * 512;
-        if metadata.modified()?.elapsed().is_ok_and(|age| age > SETTLED_AFTER) {
+        let is_settled = metadata.modified()?.elapsed().is_ok_and(|age| age > SETTLED_AFTER);
+        if is_settled {
             *known = Some(bytes);
         }
         Ok(bytes)
@@ -316,14 +324,15 @@ fn whole_pages(offset: u64, length: usize) -> Range<u64> {
 }
 
 impl RealFile {
-    /// Run a call that may change the blocks of the file, and forget their cached number.
-    fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
-        let result = change(&*self.descriptor.file()?);
+    /// Run a call that may change the blocks of the file, and clear the cached result of `allocated`.
+    fn change_blocks<T>(&self, call: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
+        let result = call(&*self.descriptor.file()?);
         *self.allocated.lock() = None;
         result
     }
 
-    /// Read with `O_DIRECT`. This opens the file a second time, because the log is written through the page cache.
+    /// Read with `O_DIRECT`. The usual descriptor must not have that flag, because the log is written through the page
+    /// cache. So this opens the file a second time, through `/proc`, which works even if the file has lost its name.
     fn read_directly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let buffered = self.descriptor.file()?;
         let path = format!("/proc/self/fd/{}", buffered.as_raw_fd());

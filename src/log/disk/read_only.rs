@@ -1,8 +1,10 @@
 //! A read-only view of a directory of the host: writes stay in memory.
 //!
-//! Opening a log repairs it: it removes a torn tail, and rewrites what is not proven durable. A tool that only inspects
-//! the log of a stopped node opens it on this disk. It sees what the node would see, and no byte on the disk changes.
-//! Cost: each file that opening writes to, usually only the last segment, is kept in memory.
+//! Opening a log writes to it: recovery cuts off a write that a crash has interrupted, and writes the last records
+//! again to be sure that they are durable. A tool that only inspects the log of a stopped node must change nothing, so
+//! it opens the log on a [`ReadOnlyDisk`]. The tool sees what the node would see, and no byte on the real disk changes.
+//!
+//! Cost: each file that recovery writes to, usually only the last segment, is kept in memory.
 
 use super::{Disk, DiskFile};
 use parking_lot::Mutex;
@@ -69,7 +71,7 @@ impl Disk for ReadOnlyDisk {
         Ok(())
     }
 
-    /// Reports no free space, so that no reserve is created.
+    /// Reports no free space, so that the log does not create its reserve files, which would be kept in memory.
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(0)
     }
@@ -111,6 +113,7 @@ impl Content {
                 bytes.resize(bytes.len().max(length_min), 0);
                 Ok(bytes)
             }
+            // Not reached: the content was loaded above.
             Content::OnDisk(_) => Err(io::Error::other("the file was not read")),
         }
     }
@@ -151,7 +154,8 @@ impl DiskFile for ReadOnlyFile {
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
         let mut content = self.content.lock();
         // A hole does not extend the file.
-        let all = content.bytes_mut(0)?;
+        let length_min = 0;
+        let all = content.bytes_mut(length_min)?;
         let end = all.len().min((offset + bytes) as usize);
         if let Some(range) = all.get_mut(offset as usize..end) {
             range.fill(0);

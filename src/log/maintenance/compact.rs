@@ -1,19 +1,22 @@
 //! Compaction: rewrites the live bodies of segments that are mostly dead, so that these segments can be removed.
 //!
-//! The space of a large dead body is released in place, by a hole. Small dead bodies keep their blocks as long as
-//! anything in their segment is live. For example, a segment of 64 MiB holds thousands of small files, and all but one
-//! are deleted. Compaction reads and verifies the live bodies of such a segment and queues them as imports, like bodies
-//! from a peer. From then on the index has their new position. The segment is removed when they are durable there.
+//! A body is *live* while it is in use, and *dead* afterwards. The space of a large dead body is released in place, by
+//! a hole. Small dead bodies keep their blocks as long as anything in their segment is live. For example, a segment of
+//! 64 MiB holds thousands of small files, and all but one are deleted. Compaction reads and verifies the live bodies of
+//! such a segment, and appends them to the log as *imports*: records with a body but no entry. The log's index in
+//! memory then points to the new copies. When these are durable, the old segment is removed.
+//!
+//! Only *unused* segments are compacted: those that hold no entry of the Raft log any more.
 //!
 //! One call writes a bounded number of bytes, and queues only some of them at a time, so that appends are not delayed
 //! much. It starts with the segments that have the fewest live bytes, because they free the most space per written byte
 //! (Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", section 3.5, discusses
 //! the trade-off).
 //!
-//! If the disk is nearly full, segments with fewer dead bytes are compacted too, because users who delete files wait
-//! for the space. Then one freed byte may cost seven written ones.
+//! If the disk is nearly full, users who delete files are waiting for the space. Then a segment is compacted as soon as
+//! an eighth of it is dead, although each freed byte may cost seven written ones.
 //!
-//! A body that does not verify stays in place for the scrub to repair, and so does its segment.
+//! A damaged body is not moved. It keeps its segment from being removed until the body is repaired.
 
 use std::sync::Arc;
 
@@ -29,7 +32,7 @@ use crate::segment::format::{ROW_BYTES, RecordKind, SealRow};
 use crate::segment::seal::readable_rows;
 use keelfs_base::limits::BODY_BYTES_MAX;
 
-/// Live bytes that one call rewrites at most.
+/// Live bytes that one call rewrites at most, unless its first segment alone has more.
 const ROUND_BYTES_MAX: u64 = 32 << 20;
 /// Bytes that are read and queued at a time.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -39,13 +42,14 @@ const GAIN_DIVISOR: u64 = 256;
 const NEARLY_FULL_SEGMENTS: u64 = 2;
 /// On a nearly full disk, a segment is also compacted if an eighth of it is dead, however much is live.
 const GAIN_DIVISOR_WHEN_NEARLY_FULL: u64 = 8;
-/// The rule for a nearly full disk also requires this many dead bytes. The unused end of a segment, where the next
-/// record did not fit, counts as dead, but is no gain.
+/// The rule of the eighth also requires this many dead bytes. The unused end of a segment, where the next record did
+/// not fit, counts as dead too. Compacting it would gain nothing, because new segments have such an end as well.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
 /// How eagerly segments are compacted. The value is the number of live bytes that may be written to free a dead byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compaction {
+    /// The normal case.
     Cheap = 1,
     /// For a disk that has little else to do.
     Thorough = 3,
@@ -61,12 +65,13 @@ struct BodyToMove {
 /// A segment that compaction could free.
 struct Candidate {
     segment: Arc<Segment>,
-    /// The bytes that compaction would write: the live records, and their rows in a Seal record.
+    /// The bytes that compaction would write: the live records, and their rows in the new segment's table of contents.
     live_bytes: u64,
 }
 
 impl Log {
-    /// Compact some of these segments, up to the limit of one call. Returns whether there is more to do.
+    /// Compact some of these segments. Returns true if the limit of one call has stopped the work, and false if nothing
+    /// more is worth compacting, or the disk has no space for it.
     pub(super) fn compact(&self, unused: UnusedSegments, compaction: Compaction) -> Result<bool, StorageError> {
         let mut written = 0;
         for Candidate { segment, live_bytes } in self.shared.worth_compacting(unused, compaction) {
@@ -84,8 +89,8 @@ impl Log {
                 other => other?,
             }
 
-            // On a full disk, free the space right away. A segment can become a spare only if nothing else refers to
-            // it.
+            // On a full disk, remove the emptied segment right away. Its file can be reused for the reserve only if
+            // nothing else refers to the segment, so drop this reference first.
             drop(segment);
             if self.shared.free_space().free == 0 {
                 self.shared.remove_segments(unused)?;
@@ -94,9 +99,10 @@ impl Log {
         Ok(false)
     }
 
-    /// Rewrite all live bodies of a segment; they are durable on return. Adds their bytes to `written`, also before an
-    /// error.
+    /// Rewrite all live bodies of a segment; they are durable on return. The bytes of each finished chunk are added to
+    /// `written`, so they count even if a later chunk fails.
     fn move_live_bodies(&self, segment: &Arc<Segment>, written: &mut u64) -> Result<(), StorageError> {
+        // Each row of the segment's table of contents describes one record.
         let mut rows = readable_rows(segment)?.into_iter().peekable();
         while rows.peek().is_some() {
             let mut chunk = Vec::new();
@@ -112,7 +118,7 @@ impl Log {
                 continue;
             }
 
-            self.barrier(|memory| queue_moves(memory, chunk))?;
+            self.submit_and_wait(|memory| queue_moves(memory, chunk))?;
             *written += chunk_bytes as u64;
         }
         Ok(())
@@ -129,25 +135,26 @@ fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
 }
 
 impl Shared {
-    /// Whether there is space to rewrite `live_bytes`.
+    /// Whether there is space to rewrite `live_bytes`, with a margin of a quarter.
     ///
-    /// The last segment of the reserve must not be used up. The compacted segment is removed afterwards, but because of
-    /// its holes that may free less than a whole segment. So compaction begins the last segment only if most of it
-    /// stays free.
+    /// The log has a reserve of a few segments for a full disk, and keeps the last of them for votes. Compaction cannot
+    /// count on giving that segment back: the compacted segment has holes, so its removal may free less than a whole
+    /// segment. So compaction uses the last segment of the reserve only if most of it stays free.
     fn has_space_for(&self, live_bytes: u64) -> bool {
         let space = self.free_space();
         let segment_bytes = self.options.segment_bytes;
         let active_free_bytes = self.memory.lock().active_free_bytes;
-        // With a margin of a quarter.
         let needed = live_bytes + live_bytes / 4;
 
+        // `with_reserve` is all space except for the reserve's last segment.
         let fits_before_last_segment = needed <= space.with_reserve;
+        // The segment to which the writer appends may be that last segment, so a quarter of it must stay free.
         let fits_well_in_active_segment = needed + segment_bytes / 4 <= active_free_bytes;
         let takes_little_of_last_segment = needed <= segment_bytes / 4 && space.all >= segment_bytes;
         fits_before_last_segment || fits_well_in_active_segment || takes_little_of_last_segment
     }
 
-    /// Read and verify the body of this record. `None` if the index does not refer to it.
+    /// Read and verify the body of this record. `None` if the record has no live body, to which the index would point.
     fn read_if_live(&self, segment: &Segment, row: &SealRow) -> Result<Option<BodyToMove>, StorageError> {
         let kind = match row.kind {
             // The index lists a repaired entry like any other entry.
@@ -174,15 +181,15 @@ impl Shared {
         candidates
     }
 
-    /// The unused segments that only their live bodies keep from being removed.
+    /// The unused segments that have live bodies, and could be removed once those bodies have moved.
     fn candidates(&self, unused: UnusedSegments) -> Vec<Candidate> {
         let memory = self.memory.lock();
         let mut candidates = Vec::new();
-        // The older unused segments hold only entries below this index.
+        // One more than the highest entry index in the segments that the loop has passed.
         let mut older_end = 0;
         for (sequence, segment) in memory.segments.iter().filter(|(_, segment)| unused.contains(segment)) {
-            // A segment that truncates entries of older segments is removed after them. Until then, compaction frees
-            // nothing.
+            // A segment that truncates entries of older segments must outlive them, or a restart would find those
+            // entries again. While they exist, compacting this segment frees nothing.
             let is_removable = !segment.bounds.truncates_below(older_end);
             older_end = older_end.max(segment.bounds.entries_end());
 

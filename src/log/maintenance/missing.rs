@@ -1,11 +1,11 @@
 //! Finds files that somebody has deleted while the log is open.
 //!
 //! For example, an operator needs space, and deletes or empties the large files in a directory called `log`. The log
-//! has its active segment open, and seldom reads the others. So the node keeps running, and nothing may fail until the
-//! next start.
+//! keeps the *active* segment open, to which it appends, and seldom reads the full, *sealed* segments. So the node
+//! keeps running, and may notice nothing until its next start.
 //!
-//! The search only reads, and takes no lock for long. So the log itself may remove files during the search, and those
-//! files must not be reported.
+//! The search does not block the log. So the log itself may remove files during the search, and those files must not
+//! be reported.
 //!
 //! Cost: one `stat` for each segment, so 16,000 for a terabyte.
 
@@ -24,15 +24,16 @@ impl Log {
         let segments: Vec<Arc<Segment>> = self.shared.memory.lock().segments.values().cloned().collect();
         for segment in segments {
             let Some(loss) = self.loss_of(&segment)? else { continue };
-            // The log may have removed the segment itself. But a segment gets its name before it enters `segments`, and
-            // loses its name only after it has left `segments`.
+            // The log may have removed the segment itself since the list was taken. It does so only after it has taken
+            // the segment out of `memory.segments`. So if the segment is still there, somebody else has caused the
+            // loss.
             let is_in_use = self.shared.memory.lock().segments.contains_key(&segment.header.sequence);
             if is_in_use {
                 return Ok(Some(format!("{} {loss}", segment.path)));
             }
         }
 
-        // Look twice, because one listing can miss both a new snapshot and the one that it replaces.
+        // While a new Raft snapshot replaces the old one, a single look can miss both files. So look twice.
         if self.lacks_snapshot()? && self.lacks_snapshot()? {
             return Ok(Some(format!("{} was deleted or emptied", self.shared.disk.path_of("snapshot-*"))));
         }
@@ -44,6 +45,7 @@ impl Log {
         let sequence = segment.header.sequence;
         let is_active = {
             let memory = self.shared.memory.lock();
+            // Sealing writes at the end of the file, which hides a truncation. So the writer has checked before that.
             if let Some(loss) = memory.lost_before_seal.get(&sequence) {
                 return Ok(Some(loss));
             }
@@ -59,7 +61,8 @@ impl Log {
         loss.map_err(|error| segment.io("find", error))
     }
 
-    /// Whether the log is purged, and so needs a snapshot, but all snapshot files are missing or empty.
+    /// Whether all Raft snapshot files are missing or empty, although the log needs a snapshot because its first
+    /// entries are purged.
     fn lacks_snapshot(&self) -> Result<bool, StorageError> {
         if self.state().last_purged.is_none() {
             return Ok(false);
@@ -68,8 +71,10 @@ impl Log {
         let names = disk.list().map_err(|error| disk.io_error("list", "", error))?;
         for name in names.iter().filter(|name| is_snapshot(name)) {
             match disk.cached_length(name) {
+                // Emptied.
                 Ok(0) => {}
                 Ok(_) => return Ok(false),
+                // Removed since the listing.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(disk.io_error("find", name, error)),
             }

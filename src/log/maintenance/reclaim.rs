@@ -1,15 +1,19 @@
 //! Frees the disk space of dead data: removes segments that are no longer needed, and punches holes for dead bodies.
 //!
-//! A body is *dead* when nothing refers to it any more. For example, a user deletes a file whose 1 MiB is the body of
-//! the purged entry 41. The caller's function `is_live` then returns false for 41. A reclaim removes the body from the
-//! index, and punches a hole in its place, or removes the whole segment if nothing else in it is needed.
+//! The log keeps two kinds of bodies apart from the entries of the Raft log: the bodies of *purged* entries, which a
+//! Raft snapshot has replaced, and *imports*, which were stored without their entries, such as copies from a peer.
 //!
-//! A crash may undo a purge or a truncation that is not durable yet, and then the bodies are live again. So a reclaim
-//! first notes what it may free, in a [`Cutoff`], and waits until everything that is queued by then is durable: a
-//! *barrier*. The work runs in the thread of the caller, and holds the lock only for a limited number of bodies at a
-//! time.
+//! Such a body is *live* while the state refers to it, and *dead* afterwards. For example, a user deletes a file whose
+//! 1 MiB is the body of the purged entry 41. The caller's function `is_live` then returns false for 41. A *reclaim*
+//! removes the body from the log's index in memory. It then punches a hole in the body's place, or removes the whole
+//! segment if nothing else in it is needed. Only large bodies get holes; compaction frees the space of small ones.
 //!
-//! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
+//! A crash may undo a purge or a truncation that is not durable yet, and then the log needs those bodies again. So a
+//! reclaim first notes what it may free, in a [`Cutoff`]. It then waits until everything that was queued for the writer
+//! at that moment is durable, and only then frees space. The work runs in the thread of the caller. It holds the lock
+//! of [`Memory`], which appends need too, only for a limited number of bodies at a time.
+//!
+//! No record says where holes are. If a large body fails its checksums and reads as zeros, it counts as reclaimed.
 
 use super::compact::Compaction;
 use super::remove::UnusedSegments;
@@ -24,22 +28,25 @@ const STEP_BODIES: usize = 1024;
 /// How much of a body is read to tell it from a hole.
 const PROBE_BYTES: u32 = 4096;
 
-/// What one reclaim may free. It is noted when the barrier is queued, and may be used when the barrier has passed.
+/// What one reclaim may free, as soon as everything that was queued at the time of the cutoff is durable.
 struct Cutoff {
-    /// Only bodies of entries below this index may be dead.
+    /// The index after the last purged entry. Only bodies below this index may be dead.
     purged_next: u64,
+    /// The segments that hold no entry of the Raft log.
     unused: UnusedSegments,
-    /// The active segment. Holes are punched only in older ones.
+    /// The sequence number of the *active* segment, to which the writer appends. Holes are punched only in older ones.
     active: u32,
     /// The bodies that were known to be dead already, such as those of truncated entries.
     dead: Vec<Position>,
 }
 
 impl Log {
-    /// Free the space of everything up to the purge point that is not live: remove whole segments, punch holes for dead
-    /// bodies, and compact segments that are mostly dead. `is_live` must hold for a state at or after the purge point,
-    /// and for every snapshot that is kept. Waits until everything that is queued is durable; appends continue in the
-    /// meantime. Returns whether there is more to compact than one call does.
+    /// Free the space of the dead bodies up to the last purged entry: remove whole segments, punch holes, and compact
+    /// segments that are mostly dead. Waits until everything that is queued is durable; appends continue in the
+    /// meantime. Returns whether segments are left to compact, because one call compacts only a limited amount.
+    ///
+    /// `is_live` gets the index of a body. It must return true if the state or any kept snapshot refers to that body.
+    /// All purged entries must have been applied to that state.
     pub fn reclaim(&self, is_live: &dyn Fn(u64) -> bool) -> Result<bool, StorageError> {
         self.reclaim_with(is_live, Compaction::Cheap)
     }
@@ -48,33 +55,38 @@ impl Log {
     pub fn reclaim_with(&self, is_live: &dyn Fn(u64) -> bool, compaction: Compaction) -> Result<bool, StorageError> {
         let _one_at_a_time = self.runner.reclaim_lock.lock();
         let mut cutoff = None;
-        self.barrier(|memory| cutoff = Some(Cutoff::take(memory)))?;
+        self.submit_and_wait(|memory| cutoff = Some(Cutoff::take(memory)))?;
+        // After a success, the closure has always run.
         let Some(cutoff) = cutoff else { return Ok(false) };
 
         let unused = cutoff.unused;
         match self.shared.reclaim(cutoff, is_live) {
-            // Compaction may still free space.
+            // Punching a hole can fail on a full disk. Continue, because compaction may still free space.
             Err(error) if error.is_full() => tracing::warn!("cannot free all space: {error}"),
             done => done?,
         }
 
         let has_more_to_compact = self.compact(unused, compaction)?;
+        // The reclaim above has removed the segments without live bodies. Compaction has now emptied further ones.
         self.shared.remove_segments(unused)?;
         Ok(has_more_to_compact)
     }
 
-    /// Whether this body is missing. Unlike [`Log::has_body`], this also detects a hole for a body that the index lists
-    /// again after a restart. It usually reads one block at most, so it finds little other damage.
+    /// Whether this body is missing. After a restart, the index lists reclaimed bodies again, so [`Log::has_body`] is
+    /// true for them. This method also looks on the disk for a hole. It usually reads only the start of the body, so it
+    /// finds little other damage.
     #[doc(hidden)]
     pub fn lacks_body(&self, index: u64) -> bool {
         let Some(length) = self.body_length(index) else { return true };
         if length < LARGE_BODY_BYTES {
+            // A small body never gets a hole.
             return false;
         }
         let Ok(start) = self.read_body(index, 0, PROBE_BYTES) else { return true };
-        // If the body really begins with zeros, its first block verifies even in a hole. Then only the whole body
-        // tells.
-        start.iter().all(|byte| *byte == 0) && self.read_body(index, 0, length).is_err()
+        // A hole reads as zeros, which usually fail the checksum above. But they pass if the body itself began with
+        // zeros. In that case only a read of the whole body reveals a hole.
+        let begins_with_zeros = start.iter().all(|byte| *byte == 0);
+        begins_with_zeros && self.read_body(index, 0, length).is_err()
     }
 
     /// The indexes of the purged or imported bodies from index `from` on, at most `count`.
@@ -83,9 +95,11 @@ impl Log {
         bodies.into_iter().map(|(index, _)| index).collect()
     }
 
-    /// Remove these bodies, also imported ones beyond the end of the log. The next [`Log::reclaim`] frees their space.
-    /// The bodies of entries in the Raft log stay, and so do bodies that are not written yet. Returns the number of
-    /// removed bytes. The removal is not durable.
+    /// Declare these purged or imported bodies dead, so that the next [`Log::reclaim`] frees their space. Unlike
+    /// `is_live`, this also works for imports whose indexes are beyond the end of the log. Bodies of entries in the
+    /// Raft log are skipped, and so are bodies that are not written yet. Returns the bytes of the discarded bodies.
+    ///
+    /// Only the index in memory changes, so the bodies may be listed again after a restart.
     pub fn discard_bodies(&self, indexes: &[u64]) -> u64 {
         let mut bytes = 0;
         for step in indexes.chunks(STEP_BODIES) {
@@ -94,7 +108,7 @@ impl Log {
                 let Some(body) = memory.index.body(index) else { continue };
                 let is_in_raft_log = memory.index.slot(index).is_some();
                 if body.position.is_written() && !is_in_raft_log {
-                    memory.index.drop_body(index);
+                    memory.index.discard_body(index);
                     bytes += u64::from(body.position.body_bytes);
                 }
             }
@@ -104,7 +118,7 @@ impl Log {
 }
 
 impl Cutoff {
-    /// Must be called in the same step that queues the barrier.
+    /// Note what may be freed, and take over the list of dead bodies. The caller must then wait for the queued records.
     fn take(memory: &mut Memory) -> Cutoff {
         Cutoff {
             purged_next: memory.index.purged.map_or(0, |purged| purged.index + 1),
@@ -116,11 +130,11 @@ impl Cutoff {
 }
 
 impl Shared {
-    /// Free what is not live. Must be called after the barrier.
+    /// Remove segments and punch holes. Everything that was queued at the time of `cutoff` must be durable.
     fn reclaim(&self, cutoff: Cutoff, is_live: &dyn Fn(u64) -> bool) -> Result<(), StorageError> {
-        let dropped = self.drop_dead_bodies(&cutoff, is_live);
+        let newly_dead = self.take_dead_bodies(&cutoff, is_live);
         let mut dead = cutoff.dead;
-        dead.extend(dropped);
+        dead.extend(newly_dead);
 
         let removed = self.remove_segments(cutoff.unused);
         // Holes are punched even if the removal has failed, because only this call has the list of dead bodies.
@@ -128,14 +142,17 @@ impl Shared {
         removed.and(punched)
     }
 
-    /// Remove dead bodies from the index and return their positions. Bodies that other threads add to `index.dead` in
-    /// the meantime are not included, because the truncation or import that replaced them may not be durable yet.
-    fn drop_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
-        let mut dropped = Vec::new();
+    /// Remove the bodies that `is_live` rejects from the index, and return their positions.
+    ///
+    /// The positions are not collected in the shared list `index.dead`. Since the cutoff, other threads may have added
+    /// bodies to that list whose truncation or replacement is not durable yet, and those must wait for the next
+    /// reclaim.
+    fn take_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
+        let mut positions = Vec::new();
         let mut from = 0;
         loop {
             let bodies = self.memory.lock().index.bodies(from, cutoff.purged_next, STEP_BODIES);
-            let Some((last, _)) = bodies.last() else { return dropped };
+            let Some((last, _)) = bodies.last() else { return positions };
             from = last + 1;
 
             // `is_live` is called without the lock, because it may take locks of the caller.
@@ -143,9 +160,11 @@ impl Shared {
 
             let mut memory = self.memory.lock();
             for (index, body) in dead {
+                // An import may have replaced the body while the lock was free.
                 let is_unchanged = memory.index.body(index) == Some(body);
                 if is_unchanged && body.position.is_written() {
-                    dropped.extend(memory.index.take_body(index));
+                    memory.index.take_body(index);
+                    positions.push(body.position);
                 }
             }
         }

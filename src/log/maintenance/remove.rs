@@ -1,11 +1,12 @@
-//! Removes segments that are no longer needed, or keeps their files as spares for the [reserve](crate::space).
+//! Removes segments that are no longer needed. The file of such a segment is deleted, or is kept as a *spare*: a
+//! preallocated file for a future segment, which is part of the [reserve](crate::space) for a full disk.
 //!
-//! A segment is no longer needed when it holds neither an entry of the Raft log nor a live body. Its votes and purges
-//! do not matter, because the first record of the next segment repeats them.
+//! A segment is no longer needed when it holds neither an entry of the Raft log nor a *live* body, one that is still in
+//! use. Its records of votes and purges do not matter, because the first record of the next segment repeats them.
 //!
-//! Truncations do matter. For example, segment 7 holds entry 42, and segment 8 truncates that entry. If only segment 8
-//! were removed, a restart would find entry 42 and its body again. So a segment with a truncation is removed only after
-//! the older segments with the truncated entries are durably removed.
+//! Its records of truncations do matter. For example, segment 7 holds entry 42, and segment 8 truncates that entry. If
+//! only segment 8 were removed, a restart would find entry 42 and its body again. So a segment with a truncation is
+//! removed only after the older segments with the truncated entries are durably removed.
 
 use std::sync::Arc;
 
@@ -17,9 +18,10 @@ use crate::space::{allocate, spare_name};
 /// The segments that hold no entry of the Raft log, and are not written any more. They may still hold live bodies.
 #[derive(Clone, Copy)]
 pub struct UnusedSegments {
-    /// The oldest segment with an entry of the Raft log.
+    /// The sequence number of the oldest segment with an entry of the Raft log. If no entry is written, that of the
+    /// segment to which the writer appends.
     first_with_entries: u32,
-    /// The segments before this one are complete, and the index knows all their records.
+    /// The segments with lower sequence numbers are complete, and the log's index in memory knows all their records.
     written_below: u32,
 }
 
@@ -33,8 +35,8 @@ impl UnusedSegments {
         let sequence = segment.header.sequence;
         let is_complete = sequence < self.written_below;
         let precedes_raft_log = sequence < self.first_with_entries;
-        // A node that waits for a snapshot stores the bodies from its peers behind the entries of its log. So later
-        // segments can be unused too.
+        // A node that installs a Raft snapshot stores bodies from its peers, *imports*, behind the entries of its log.
+        // A segment with nothing but imports is unused too, although it is newer than those entries.
         let has_only_imports = segment.bounds.is_empty();
         is_complete && (precedes_raft_log || has_only_imports)
     }
@@ -46,8 +48,8 @@ impl Shared {
         let mut detached = self.detach_segments(unused).into_iter();
         while let Some(segment) = detached.next() {
             if let Err(error) = self.remove_segment(&segment) {
-                // Put the remaining segments back: they must still delay the removal of segments that truncate their
-                // entries.
+                // These files still exist. Put their segments back, so that a later call does not remove a newer
+                // segment that truncates their entries.
                 let remaining = std::iter::once(segment).chain(detached);
                 self.memory.lock().segments.extend(remaining.map(|segment| (segment.header.sequence, segment)));
                 return Err(error);
@@ -57,7 +59,7 @@ impl Shared {
     }
 
     fn remove_segment(&self, segment: &Arc<Segment>) -> Result<(), StorageError> {
-        // The removal of the older segments, whose entries this one truncates, must be durable first.
+        // If this segment truncates entries of older segments, the removal of those segments must be durable first.
         if segment.bounds.truncates() {
             self.disk.sync_dir().map_err(|e| segment.io("sync the directory of", e))?;
         }
@@ -65,25 +67,28 @@ impl Shared {
         self.recycle_or_delete(segment, &name).map_err(|e| segment.io("remove", e))
     }
 
-    /// Take the segments that are not needed out of the shared state, oldest first.
+    /// Take the segments that are not needed out of [`Memory::segments`], and return them oldest first. Their files are
+    /// not touched yet.
     fn detach_segments(&self, unused: UnusedSegments) -> Vec<Arc<Segment>> {
         let mut memory = self.memory.lock();
-        if !memory.imports.is_empty() {
-            // Compaction may be moving a body. The index then no longer counts the body in its old segment, but the
-            // new copy is not durable yet.
+        let has_queued_imports = !memory.imports.is_empty();
+        if has_queued_imports {
+            // Compaction moves a live body by queuing it as an import. The old segment then seems to have no live body,
+            // but holds the only durable copy until the import is written.
             return Vec::new();
         }
 
         let candidates: Vec<Arc<Segment>> =
             memory.segments.values().filter(|segment| unused.contains(segment)).cloned().collect();
         let mut detached = Vec::new();
-        // The older candidates that stay hold only entries below this index.
-        let mut remaining_end = 0;
+        // One more than the highest entry index in the candidates that were kept so far. A newer candidate that
+        // truncates below this index must be kept too.
+        let mut kept_entries_end = 0;
         for segment in candidates {
             let sequence = segment.header.sequence;
-            let is_needed = segment.bounds.truncates_below(remaining_end) || memory.index.live_in(sequence).is_some();
-            if is_needed {
-                remaining_end = remaining_end.max(segment.bounds.entries_end());
+            let truncates_kept_entries = segment.bounds.truncates_below(kept_entries_end);
+            if truncates_kept_entries || memory.index.live_in(sequence).is_some() {
+                kept_entries_end = kept_entries_end.max(segment.bounds.entries_end());
                 continue;
             }
             memory.segments.remove(&sequence);
@@ -95,7 +100,8 @@ impl Shared {
     /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error the file
     /// still has its name.
     fn recycle_or_delete(&self, segment: &Arc<Segment>, name: &str) -> std::io::Result<()> {
-        // A reader may still use the segment, and could not open the file by its name any more.
+        // The file of an old segment is opened by its name on demand. That name is about to vanish, so hold the file
+        // open for readers that still use the segment.
         segment.file.keep_open()?;
 
         let has_readers = Arc::strong_count(segment) > 1;
@@ -111,20 +117,20 @@ impl Shared {
     /// Turn the file of a segment into a spare, and return the spare's name. `None`: the file was removed instead.
     fn recycle(&self, segment: &Segment, name: &str) -> std::io::Result<Option<String>> {
         let spare = spare_name(segment.header.sequence);
-        // All blocks of a spare are allocated, so the holes are filled first. On a full disk, the rename does not use
-        // the slack, because removing the file frees space too.
+        // All blocks of a spare must be allocated, so the holes are filled first. If that or the rename fails, as on a
+        // full disk, no attempt is made to find space: deleting the file is as good, because it frees space.
         let renamed = allocate(&*segment.file, segment.header.bytes).and_then(|()| self.disk.rename(name, &spare));
         if renamed.is_err() {
             self.disk.remove(name)?;
             return Ok(None);
         }
 
-        // The rename must be durable before the file is overwritten. Otherwise a crash could bring the old name back
-        // with the new content.
+        // The writer will overwrite the spare, so the rename must be durable first. Otherwise a crash could bring the
+        // segment's old name back with the new content.
         if let Err(error) = self.disk.sync_dir() {
             tracing::error!("cannot keep {} as a spare: {error}", segment.path);
-            // The old name may come back in a crash, which is harmless as long as the content is unchanged. If the
-            // removal fails, the next start finds the spare.
+            // Delete the file instead. If a crash brings the old name back, the content is still that of the segment.
+            // If the deletion fails too, the next start finds the spare.
             let _ = self.disk.remove(&spare);
             return Ok(None);
         }

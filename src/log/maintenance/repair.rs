@@ -1,11 +1,15 @@
 //! Finds damage and replaces it with intact copies.
 //!
-//! For example, the scrub calls [`Log::verify`] for entry 41, and learns that the body is damaged. `raft` fetches the
-//! body from a peer, checks it with [`Log::accepts_body`], and stores it with [`Log::import_body`].
+//! The *scrub* is a background task that reads all stored data to find damage. For example, it calls [`Log::verify`]
+//! for entry 41, and learns that the body is damaged. The module `raft` fetches the body from a peer, checks it with
+//! [`Log::accepts_body`], and stores it with [`Log::import_body`].
 //!
-//! A damaged record is never changed. The copy is appended: a body as an Import record, an entry that is still in the
-//! Raft log as a Repair record. A copy is accepted only if it matches what this node still knows: the id of the entry,
-//! its lengths, and the checksums in the head of the damaged record if that head is intact.
+//! A damaged record is never changed. The copy is appended to the log: a body alone as an *import*, and a whole entry
+//! that is still in the Raft log as a Repair record. So one log index can have two records: its entry, and an import.
+//! A *purged* entry, which has left the Raft log, has only one: either its original record or an import.
+//!
+//! A copy is accepted only if it matches what this node still knows: the id of the entry, its lengths, and its
+//! checksums. The checksums are in the *head* at the start of the damaged record, so they count only if that is intact.
 
 use std::sync::Arc;
 
@@ -18,7 +22,7 @@ use crate::memory::queue::{Done, Shared};
 use crate::segment::format::{Position, RecordKind, is_body_intact};
 use crate::segment::{ReadAhead, Segment};
 
-/// A written record as the index describes it.
+/// A record on the disk, as the log's index in memory describes it.
 struct StoredRecord {
     segment: Arc<Segment>,
     position: Position,
@@ -47,18 +51,20 @@ impl Log {
     }
 
     /// Whether these bytes can be the body of entry `index`: the length matches, and so do the checksums if they are
-    /// readable.
+    /// readable. If this node has no record of that index, there is nothing to compare, and any body is accepted.
     pub fn accepts_body(&self, index: u64, body: &Bytes) -> Result<bool, StorageError> {
         let records = self.shared.stored_records(index)?;
+        // If there are both an entry and an import, the last record is the import.
         Ok(records.last().is_none_or(|record| record.accepts(index, None, body)))
     }
 
-    /// Whether this can be the entry with its index in the Raft log: id and lengths match, and so do the checksums if
-    /// they are readable.
+    /// Whether `entry` is a copy of the entry that the Raft log holds at the same index: id and lengths match, and so
+    /// do the checksums if they are readable.
     pub fn accepts_entry(&self, entry: &Entry) -> Result<bool, StorageError> {
         let Some(id) = self.entry_id(entry.id.index) else { return Ok(false) };
         let Body::Bytes(body) = &entry.body else { return Ok(false) };
         let records = self.shared.stored_records(id.index)?;
+        // The record of the entry comes first. It is absent if the entry is purged, or not written yet.
         let Some(record) = records.first().filter(|record| record.id == Some(entry.id)) else { return Ok(false) };
 
         let has_command_length = record.position.command_bytes as usize == entry.command.len();
@@ -66,7 +72,7 @@ impl Log {
     }
 
     /// Replace a damaged entry of the Raft log with an intact copy, which is readable at once and durable when `done`
-    /// is called. Ignored if the entry is no longer in the log.
+    /// is called. Ignored if the entry is no longer in the log, or is not written yet.
     pub fn repair_entry(&self, entry: Entry, done: Done) {
         self.shared.submit(done, |memory| {
             let index = entry.id.index;
@@ -99,12 +105,12 @@ impl Shared {
         let memory = self.memory.lock();
         let mut records = Vec::new();
         if let Some(slot) = memory.index.slot(index).filter(|slot| slot.position.is_written()) {
-            let segment = self.segment(&memory, &slot.position, index)?;
+            let segment = self.segment_at(&memory, &slot.position, index)?;
             let id = memory.index.id(index);
             records.push(StoredRecord { segment, position: slot.position, kind: RecordKind::Entry, id });
         }
         if let Some(body) = memory.index.body(index).filter(|body| body.position.is_written()) {
-            let segment = self.segment(&memory, &body.position, index)?;
+            let segment = self.segment_at(&memory, &body.position, index)?;
             records.push(StoredRecord { segment, position: body.position, kind: body.kind, id: None });
         }
         Ok(records)
@@ -115,7 +121,7 @@ impl Shared {
         let mut bytes = 0;
         for record in self.stored_records(index)? {
             let verified = self.verify_record(&record, index, ahead);
-            // An error does not count if the record was repaired, purged or reclaimed during the read.
+            // The read held no lock. Its error does not count if the record was replaced or freed meanwhile.
             if let Err(error) = verified
                 && self.is_stored_at(index, &record.position)
             {
@@ -131,8 +137,8 @@ impl Shared {
         let Err(damaged) = segment.verify(position, *kind, index, ahead) else { return Ok(()) };
         match id {
             // An entry of the Raft log counts as intact if an import replaces its damaged body.
-            Some(id) => self.read_repaired(segment, position, *id, damaged).map(drop),
-            // The body was reclaimed.
+            Some(id) => self.read_with_imported_body(segment, position, *id, damaged).map(drop),
+            // A hole is no damage: the space of the body was freed.
             None if segment.is_hole(position) => Err(StorageError::NoBody { index }),
             None => Err(damaged),
         }

@@ -1,8 +1,8 @@
 //! The bytes of recent entries, so that Raft can replicate and apply them without reading the disk.
 //!
-//! An entry enters the cache when it is queued. Until the writer has made it durable, reads find it only here, so it is
-//! never evicted. Durable entries are evicted, lowest index first, when the cache exceeds its size or its number of
-//! entries.
+//! An entry enters the cache when it is queued for the log's writer thread. Until the writer has made the entry
+//! durable, reads find it only here, so it must not be evicted. Durable entries are evicted, lowest index first, while
+//! the cache exceeds its limit of bytes or of entries.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,14 @@ use bytes::Bytes;
 
 /// Memory per entry in addition to its bytes: a slot in the map and two handles. Measured with entries of 170 bytes.
 const ENTRY_BYTES: usize = 200;
-/// The cache evicts durable entries while it has more entries than this. Without this limit, entries with little or no
-/// data would fill the whole size, although they are rarely read again.
+/// The limit of entries. Without it, very many entries with little or no data would stay until they reach the limit of
+/// bytes, although they are rarely read again.
 const ENTRIES_MAX: usize = 32_768;
 
 /// The bytes of one entry.
 pub struct CachedEntry {
-    /// Identifies the append. An entry that replaces a truncated one with the same index has another serial.
+    /// A number that identifies the append. An entry that replaces a truncated one has the same index, but another
+    /// serial.
     pub serial: u64,
     pub command: Bytes,
     pub body: Bytes,
@@ -31,7 +32,8 @@ impl CachedEntry {
 
 /// Recent entries by their index.
 ///
-/// Caveat: a cached slice keeps the whole buffer alive that it was cut from. The size limit does not count that.
+/// Caveat: a `Bytes` may be a slice of a larger buffer, and then keeps all of that buffer alive. The limit of bytes
+/// counts only the slice.
 pub struct Cache {
     entries: BTreeMap<u64, CachedEntry>,
     bytes: usize,
@@ -55,7 +57,8 @@ impl Cache {
         self.entries.get(&index)
     }
 
-    /// Mark an entry as durable. False if the append with this serial was truncated or replaced meanwhile.
+    /// Mark an entry as durable, which allows its eviction. Returns false, and changes nothing, if the entry with this
+    /// serial was truncated or replaced meanwhile.
     pub fn set_durable(&mut self, index: u64, serial: u64) -> bool {
         match self.entries.get_mut(&index) {
             Some(cached) if cached.serial == serial => {

@@ -1,13 +1,17 @@
-//! The index: the position of every entry and every body.
+//! The index: the position on the disk of every entry and every body.
 //!
-//! Each entry of the Raft log has a *slot*, which takes 40 bytes of memory. When an entry is purged, its slot is
-//! removed, and its body, if it has one, moves to a map of bodies. For example, the log holds the entries 41 to 43, and
-//! only entry 41 has a body. After a purge up to 42, the index has the slot of 43 and the body of 41.
+//! Each entry of the Raft log has a *slot*, which takes 40 bytes of memory. When a Raft snapshot covers an entry, the
+//! entry is *purged*: its slot is removed. Files may still use its body, so the body moves to a map of bodies. For
+//! example, the log holds the entries 41 to 43, and only entry 41 has a body. After a purge up to 42, the index has the
+//! slot of 43 and the body of 41.
 //!
-//! A body that was imported from a peer is in that map too, even if the entry with that index still has a slot, because
-//! a later truncation may remove the entry.
+//! An *import* is a body that is stored without its entry, such as a copy from a peer. Imports are always in the map of
+//! bodies. That holds even if an entry with the same index has a slot, because a truncation may remove that slot, and
+//! the import must stay.
 //!
-//! A written body that is truncated or replaced goes to the list [`Index::dead`], so that its space is freed later.
+//! An entry or an import enters the index when it is queued, with an *unwritten* position, which the writer fills in
+//! later. The bodies in the index count as *live*. A written body that is truncated or replaced is *dead*: it goes to
+//! the list [`Index::dead`], so that its space is freed later.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,7 +36,7 @@ pub struct BodyPosition {
     pub position: Position,
 }
 
-/// Counts the live bodies of a segment that are below the purge point or imported.
+/// Counts the purged and the imported bodies that the index lists in one segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LiveBodies {
     pub bodies: u64,
@@ -47,17 +51,18 @@ pub struct LiveBodies {
 /// * `slots[i]` is entry `first + i`; the log has no holes.
 /// * `first` is greater than the index of `purged`.
 /// * An unwritten position belongs to a queued record, whose bytes are in the cache or among the queued imports.
-/// * `bodies_in[s]` counts the written bodies of segment `s` in `bodies`, and the bytes of their records.
+/// * `live_by_segment[s]` counts those written bodies in `bodies` that are in segment `s`.
 #[derive(Default)]
 pub struct Index {
     /// The purge point: the last entry that was removed from the beginning of the Raft log.
     pub purged: Option<EntryId>,
+    /// The log index of the first slot.
     first: u64,
     slots: VecDeque<Slot>,
     /// The purged and the imported bodies, by log index.
     bodies: BTreeMap<u64, BodyPosition>,
-    /// By the sequence of the segment.
-    bodies_in: BTreeMap<u32, LiveBodies>,
+    /// By the sequence number of the segment.
+    live_by_segment: BTreeMap<u32, LiveBodies>,
     /// Written bodies that are dead, and whose space is not released yet.
     pub dead: Vec<Position>,
     /// Bytes of all entries that were pushed since the log was opened.
@@ -124,15 +129,16 @@ impl Index {
             self.keep_body(self.first, slot.position);
             self.first += 1;
         }
+        // After the installation of a Raft snapshot, `upto` may be beyond the last slot.
         self.first = self.first.max(upto.index + 1);
         self.purged = Some(upto);
-        // A ring buffer cycles through all of its capacity, so without this it would keep the memory of the longest
-        // log.
+        // A ring buffer cycles through all of its capacity, so all of its memory stays resident. Shrink it, or it would
+        // keep the size of the longest log so far.
         self.slots.shrink_to(2 * self.slots.len());
     }
 
-    /// Keep the body of an entry that is being purged. If an import of that index exists, the import stays instead: it
-    /// is the committed body, and may be the replacement for a damaged one.
+    /// Keep the body of an entry that is being purged. If an import with that index exists, the import stays instead,
+    /// and the entry's own body is dead: an import is always the committed body, and may replace a damaged one.
     fn keep_body(&mut self, index: u64, position: Position) {
         if position.body_bytes == 0 {
             return;
@@ -167,55 +173,56 @@ impl Index {
 
     /// Store the position of a body. A previous body with this index becomes dead.
     pub fn set_body(&mut self, index: u64, body: BodyPosition) {
-        self.drop_body(index);
-        self.count(body.position, 1);
+        self.discard_body(index);
+        self.count_in_segment(body.position, 1);
         self.bodies.insert(index, body);
     }
 
-    /// Remove a body and mark its bytes as dead.
-    pub fn drop_body(&mut self, index: u64) {
+    /// Remove a body, and add it to the list of dead bodies.
+    pub fn discard_body(&mut self, index: u64) {
         if let Some(old) = self.take_body(index) {
             self.add_dead(old);
         }
     }
 
-    /// Remove a body. The caller releases the space at the returned position.
+    /// Remove a body without adding it to the list of dead bodies. The caller frees the space at the returned position.
     pub fn take_body(&mut self, index: u64) -> Option<Position> {
         let old = self.bodies.remove(&index)?;
-        self.count(old.position, -1);
+        self.count_in_segment(old.position, -1);
         Some(old.position)
     }
 
     /// Update the counts of the body's segment. `change` is 1 for an added body, and -1 for a removed one.
-    fn count(&mut self, position: Position, change: i64) {
+    fn count_in_segment(&mut self, position: Position, change: i64) {
         if !position.is_written() {
             return;
         }
-        let live = self.bodies_in.entry(position.segment).or_default();
+        let live = self.live_by_segment.entry(position.segment).or_default();
         live.bodies = live.bodies.saturating_add_signed(change);
         live.bytes = live.bytes.saturating_add_signed(change * position.record_bytes() as i64);
         if live.bodies == 0 {
-            self.bodies_in.remove(&position.segment);
+            self.live_by_segment.remove(&position.segment);
         }
     }
 
     /// The live bodies of this segment; `None` if there are none.
     pub fn live_in(&self, segment: u32) -> Option<LiveBodies> {
-        self.bodies_in.get(&segment).copied()
+        self.live_by_segment.get(&segment).copied()
     }
 
-    /// Note that the entry with this index was written at `position`. It may have been purged in the meantime.
-    pub fn entry_written(&mut self, index: u64, position: Position) {
+    /// Fill in the position of an entry that the writer has written. The entry may have been purged in the meantime.
+    pub fn set_entry_position(&mut self, index: u64, position: Position) {
         if index >= self.first {
             let Some(slot) = self.slots.get_mut((index - self.first) as usize) else { return };
-            // The previous position is unwritten, unless this write is a repair. Then the damaged copy is dead now.
+            // Usually the previous position is unwritten, and `add_dead` ignores it. But if the writer has written the
+            // intact copy of a damaged entry, the previous position is the damaged record, which is dead now.
             let previous = std::mem::replace(&mut slot.position, position);
             if previous.body_bytes > 0 {
                 self.add_dead(previous);
             }
         } else if position.body_bytes > 0 {
-            // The entry was purged while it was queued. Its body is live, unless it was removed or an import replaces
-            // it.
+            // The entry was purged while it was queued, so its body is in the map. If the body has since been removed
+            // from the map, or replaced by an import, the written body is dead.
             match self.body(index) {
                 Some(body) if body.kind == RecordKind::Entry => {
                     self.set_body(index, BodyPosition { kind: RecordKind::Entry, position })
@@ -225,8 +232,8 @@ impl Index {
         }
     }
 
-    /// The first segment that holds an entry of the log; `None` if no entry is written yet. Looks at all slots, because
-    /// the repaired copy of an entry is stored behind the entries that follow it.
+    /// The first segment that holds an entry of the log; `None` if no entry is written yet. That need not be the
+    /// segment of the first slot: if the first entry was damaged, its intact copy was appended behind later entries.
     pub fn first_segment(&self) -> Option<u32> {
         self.slots.iter().filter(|slot| slot.position.is_written()).map(|slot| slot.position.segment).min()
     }

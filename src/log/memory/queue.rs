@@ -1,15 +1,17 @@
 //! The state that callers and the writer share: the log in memory, and the queue that keeps all changes in order.
 //!
 //! A caller never writes a record itself. With [`Shared::submit`], it changes the log in memory and queues [`Job`]s,
-//! both under one lock. The writer executes the jobs in order. So the records on disk have the same order as the
+//! both under one lock. The log's writer executes the jobs in order. So the records on disk have the same order as the
 //! changes in memory, and the log in memory is ahead of the disk by the jobs that are not completed yet.
 //!
 //! For example, a follower appends entry 42, and a new leader replaces that entry before it is written. The queue is
 //! then: entry 42, callback, truncation, another entry 42, callback. The writer writes both entries, but only the
-//! second position may enter the index. So each queued entry and import has a *serial*, a number that is never used
-//! again.
+//! position of the second may enter the [`Index`], which says where each entry is stored. So each queued entry has a
+//! *serial*, a number that is never used again. So has each queued *import*: a body that is stored without its entry.
 //!
-//! When nothing is queued, the writer may still write a *mark*: a record of how far the log is durable and committed.
+//! When nothing is queued, the writer may still write a *mark*, a small record with two facts. One is the *committed
+//! point*: the last entry that is known to be committed. The other is how far the last sync went, by which recovery
+//! tells damage to durable records from a write that a crash has interrupted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,9 +34,9 @@ use crate::segment::format::{HEADER_BYTES, Position, ROW_BYTES, RecordKind};
 
 /// Delay before an idle writer records how far the last sync went.
 const MARK_DELAY: Duration = Duration::from_millis(50);
-/// Space that is reserved for the State record at the start of a segment. Its vote has at most 1 KiB.
+/// Space for the State record with which each segment begins. Its largest part is the vote, with at most 1 KiB.
 const STATE_BYTES_MAX: u32 = 2048;
-/// The number of the only kind of operation in [`Shared::syncs`].
+/// [`Shared::syncs`] can time several kinds of operations, which it numbers. Syncs are its only kind.
 pub const SYNC_TIMING: usize = 0;
 
 /// One step of the writer. The writer executes them in order.
@@ -52,7 +54,7 @@ pub enum Job {
         serial: u64,
         body: Bytes,
     },
-    /// An intact copy of an entry that the log holds already.
+    /// An intact copy of an entry that the log holds already, but whose record is damaged.
     Repair {
         id: EntryId,
         serial: u64,
@@ -102,6 +104,7 @@ pub type OnFailure = Box<dyn FnOnce(Arc<StorageError>) + Send>;
 /// The first and last entries of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
+    /// The *purge point*: the last entry that was removed from the beginning of the log.
     pub last_purged: Option<EntryId>,
     /// The last entry, or the purge point if the log is empty.
     pub last: Option<EntryId>,
@@ -123,8 +126,8 @@ pub struct Memory {
     pub imports: BTreeMap<u64, QueuedImport>,
     /// All segments, by sequence number.
     pub segments: BTreeMap<u32, Arc<Segment>>,
-    /// The segments whose files somebody had deleted, replaced or truncated before they were sealed, each with the
-    /// result of [`Segment::loss`]. Their names lead to no complete copy.
+    /// The segments whose files somebody had deleted, replaced or truncated while the writer still appended to them,
+    /// each with words for a message, such as "was deleted". The next start would not find their content.
     pub lost_before_seal: BTreeMap<u32, &'static str>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
@@ -133,12 +136,12 @@ pub struct Memory {
     pub batch_segment: u32,
     /// Free bytes of the active segment.
     pub active_free_bytes: u64,
-    /// The number of spares that are becoming segments.
-    pub segments_in_progress: u64,
-    /// While a spare is being allocated: the free bytes of the disk before that.
-    pub free_before_spare: Option<u64>,
-    /// Names of the spare segment files, which are the reserve.
+    /// Names of the *spares*: preallocated files for future segments, which are the reserve for a full disk.
     pub spares: Vec<String>,
+    /// The number of spares that the writer has taken from that list, and is turning into segments.
+    pub segments_in_progress: u64,
+    /// While a new spare is being allocated: the free bytes of the disk before the allocation began.
+    pub free_before_spare: Option<u64>,
     /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
     /// The committed point as Raft has reported it. It may be ahead of the durable entries.
@@ -151,10 +154,11 @@ pub struct Memory {
     /// The writer waits for work without a time limit.
     pub is_writer_idle: bool,
     queue: Vec<Job>,
+    /// The serial that was given out last.
     last_serial: u64,
     /// The last clone of the log was dropped.
     closing: bool,
-    /// `committed` has changed since the writer last took it.
+    /// `committed` has changed since the writer last fetched work, so a mark may be needed.
     is_committed_changed: bool,
 }
 
@@ -189,7 +193,7 @@ impl Memory {
         self.queue.push(job);
     }
 
-    /// Queue the next entry of the log. It is readable at once.
+    /// Queue the next entry of the log. It is readable at once. The caller has checked that an absent body is empty.
     pub fn append(&mut self, entry: Entry) {
         let position = Position::unwritten(&entry);
         let Entry { id, command, body } = entry;
@@ -202,7 +206,7 @@ impl Memory {
         self.push(Job::Entry { id, serial, command, body });
     }
 
-    /// Queue an intact copy of an entry of the log. It is readable at once.
+    /// Queue an intact copy of a damaged entry. It is readable at once. A copy without its body is ignored.
     pub fn repair(&mut self, entry: Entry) {
         let Entry { id, command, body: Body::Bytes(body) } = entry else { return };
         let serial = self.cache_entry(id, &command, &body);
@@ -217,9 +221,10 @@ impl Memory {
         serial
     }
 
-    /// Queue the body of an entry that is not in the Raft log, or no longer. It is readable at once.
+    /// Queue a body without its entry. It is readable at once.
     pub fn import(&mut self, index: u64, body: Bytes) {
         let serial = self.new_serial();
+        // The default position means that the record is not written yet.
         let position = Position { body_bytes: body.len() as u32, ..Position::default() };
         self.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
         self.imports.insert(index, QueuedImport { serial, body: body.clone() });
@@ -241,7 +246,7 @@ impl Memory {
     }
 
     /// The committed point, but at most the last durable entry.
-    pub fn committed(&self) -> Option<EntryId> {
+    pub fn durable_committed(&self) -> Option<EntryId> {
         let committed = self.committed?;
         let durable = self.durable()?;
         Some(if durable.index < committed.index { durable } else { committed })
@@ -257,7 +262,7 @@ impl Memory {
         self.index.truncate(next);
         self.cache.remove_from(next);
         self.durable_next = self.durable_next.min(next);
-        // A committed point among the removed entries would later seem to cover the entries that replace them.
+        // If the committed point stayed among the removed entries, the entries that replace them would seem committed.
         if self.committed.is_some_and(|committed| committed.index >= next) {
             self.set_committed(self.index.last());
         }
@@ -280,12 +285,12 @@ pub struct Shared {
     pub disk: Arc<dyn Disk>,
     pub options: Options,
     pub memory: Mutex<Memory>,
-    /// Size of the newest snapshot in bytes.
+    /// Size of the newest Raft snapshot in bytes.
     pub snapshot_bytes: AtomicU64,
     /// How long the syncs of the writer took.
     pub syncs: Timings,
-    /// Held while a spare is created, or a segment without a spare.
-    pub creating: Mutex<()>,
+    /// Held while disk space is allocated for a spare, or for a segment that is not made from a spare.
+    pub allocation_lock: Mutex<()>,
     /// Wakes the writer.
     wake: Condvar,
 }
@@ -298,7 +303,7 @@ impl Shared {
             memory: Mutex::new(memory),
             snapshot_bytes: AtomicU64::new(0),
             syncs: Timings::new(&["sync"]),
-            creating: Mutex::new(()),
+            allocation_lock: Mutex::new(()),
             wake: Condvar::new(),
         }
     }
@@ -335,9 +340,11 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Block until the writer has work. `has_unproven_sync`: the last sync went further than any record on disk says.
+    /// Block until the writer has work. The writer passes `has_unproven_sync` if no record on the disk says yet how far
+    /// its last sync went, so that a mark is needed.
     pub fn next_work(&self, has_unproven_sync: bool) -> Work {
         let mut memory = self.memory.lock();
+        // When the mark is due. It is set only once, so that wake-ups do not postpone the mark.
         let mut mark_at = None;
         loop {
             if !memory.queue.is_empty() {
@@ -355,7 +362,7 @@ impl Shared {
                 continue;
             }
 
-            // Delay the mark, because a batch that arrives meanwhile records the same.
+            // Delay the mark. If a batch arrives meanwhile, it records the same two facts, and no mark is needed.
             let deadline = *mark_at.get_or_insert_with(|| Instant::now() + MARK_DELAY);
             let is_due = self.wake.wait_until(&mut memory, deadline).timed_out();
             let has_other_work = !memory.queue.is_empty() || memory.closing;
@@ -366,7 +373,7 @@ impl Shared {
         }
     }
 
-    /// Like [`next_work`](Self::next_work) without waiting, for a log that its owner pumps.
+    /// Like [`next_work`](Self::next_work) without waiting, for a writer that has no thread of its own.
     pub fn poll_work(&self, has_unproven_sync: bool) -> Option<Work> {
         let mut memory = self.memory.lock();
         if !memory.queue.is_empty() {
@@ -393,7 +400,8 @@ impl Shared {
     fn fits_in_segment(&self, command_bytes: usize, body_bytes: usize) -> bool {
         let Ok(command_bytes) = u32::try_from(command_bytes) else { return false };
         let Ok(body_bytes) = u32::try_from(body_bytes) else { return false };
-        // The State record precedes the record. The margin leaves space for the Seal record and the trailer.
+        // Lay the record out behind the State record; the segment's number does not matter. The margin is for the table
+        // of contents and the trailer with which a full segment ends.
         let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes, body_bytes };
         let margin = 4 * (HEADER_BYTES + ROW_BYTES) as u64;
         position.end() + margin <= self.options.segment_bytes

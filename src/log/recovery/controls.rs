@@ -1,15 +1,16 @@
-//! Rebuilds the vote, the committed point, the purge point and the last entry from the records of one segment.
+//! Rebuilds four values from the records of one segment: the vote, the last committed entry, the last purged entry, and
+//! the last entry of the log.
 //!
-//! The first record of a segment holds all four values, and later records update them. For example, a State record with
-//! the last entry 40, the entries 41 and 42, and a truncation after 41 give the last entry 41. So the older segments
-//! are not needed for these values.
+//! The first record of a segment, its State record, holds all four values, so the older segments are not needed. Later
+//! records update the values. For example, a State record with the last entry 40, the entries 41 and 42, and a
+//! truncation after 41 give the last entry 41.
 
 use bytes::Bytes;
 
 use super::super::entry::EntryId;
 use super::super::error::StorageError;
 use super::super::segment::Segment;
-use crate::segment::format::{RecordKind, RecordedState, decode_id};
+use crate::segment::format::{RecordKind, RecordedState, Undecodable, decode_id};
 use crate::segment::scan::{ScannedRecord, read_command};
 
 /// The state after these records, which begin with the State record of the segment.
@@ -19,16 +20,18 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
         match record.header.kind {
             RecordKind::Import | RecordKind::Seal => {}
             RecordKind::Entry => recorded.last = Some(record.header.id),
-            // A repair is beyond the last entry only if the original record of its entry was lost.
+            // A Repair record is a copy of a damaged entry, usually of an earlier one. It extends the log only if the
+            // damaged record was at the end, and was not found at all.
             RecordKind::Repair => recorded.last = later(Some(record.header.id), recorded.last),
+            // The other kinds store their data in the place where an entry has its command.
             kind => {
-                let command = read_command(segment, record)?;
-                let applied = match command {
-                    Some(command) => apply(&mut recorded, kind, command),
-                    None => None,
+                let applied = match read_command(segment, record)? {
+                    Some(data) => apply(&mut recorded, kind, data),
+                    None => Err(Undecodable),
                 };
-                // A damaged mark can be skipped, because the previous mark is still true.
-                if applied.is_none() && kind != RecordKind::Mark {
+                // A Mark record only says how far the log is committed. A damaged one can be skipped, because the
+                // previous one is still true.
+                if applied.is_err() && kind != RecordKind::Mark {
                     let at = record.position.command_at();
                     return Err(segment.damaged(at, None, "checksum mismatch in a control record"));
                 }
@@ -38,8 +41,8 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
     Ok(recorded)
 }
 
-/// Update the state with the command of a record. `None`: the command cannot be decoded.
-fn apply(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Option<()> {
+/// Update the state with the data of a record of this kind.
+fn apply(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Result<(), Undecodable> {
     match kind {
         RecordKind::State => *recorded = RecordedState::decode(&bytes)?,
         RecordKind::Vote => recorded.vote = Some(Bytes::from(bytes)),
@@ -47,14 +50,15 @@ fn apply(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Opti
         RecordKind::Truncate => recorded.last = decode_id(&bytes)?,
         RecordKind::Purge => {
             recorded.purged = decode_id(&bytes)?;
+            // If the purge leaves no entry, the log continues after the purged one.
             recorded.last = later(recorded.last, recorded.purged);
         }
         RecordKind::Entry | RecordKind::Import | RecordKind::Seal | RecordKind::Repair => {}
     }
-    Some(())
+    Ok(())
 }
 
-/// The id with the higher index; `other` if they are equal.
+/// The id with the higher index; `other` if they are equal. `None` is lower than any id.
 pub fn later(id: Option<EntryId>, other: Option<EntryId>) -> Option<EntryId> {
     if id.map(|id| id.index) > other.map(|other| other.index) { id } else { other }
 }

@@ -1,8 +1,12 @@
 //! The writes that recovery makes to the last segment, before the log appends to it again.
 //!
-//! [`tail`](super::tail) decides which of them are needed. For example, a power failure has kept entry 43 but only half
-//! of entry 42. [`cut`] copies both to a file `torn-*` and overwrites them with zeros. Otherwise entry 43 could appear
-//! again behind a new entry 42. Each function syncs what it writes.
+//! A crash can leave a *torn write* at the end of the log: records that were never acknowledged, and of which only
+//! parts have reached the disk. For example, a power failure has kept entry 43 but only half of entry 42. [`cut`]
+//! copies both to a file `torn-*` and overwrites them with zeros. Otherwise the old entry 43 could appear again behind
+//! a new entry 42.
+//!
+//! [`tail`](super::tail) decides which of the writes are needed, from a [`Scan`]: the records that it has found in the
+//! segment. Each function syncs what it writes, and updates the scan if it removes records.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -19,12 +23,13 @@ const WRITE_BYTES: u64 = 1 << 20;
 /// Number of copies of torn writes that are kept.
 const TORN_COPIES_MAX: usize = 4;
 
-/// Cut off the log at `at`. Keeps a copy, then overwrites the rest with zeros, so that later recoveries do not find its
-/// records again. Punching a hole would release the blocks, and on a full disk another program could take them.
+/// Cut off the log at the offset `at`: keep a copy of the written bytes from there on, and overwrite them with zeros. A
+/// hole would read as zeros too, but would release the blocks, which another program could then take on a full disk.
 pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Result<(), StorageError> {
+    // If a torn header does not show the length of its record, at least that header is cut off.
     let end = scan.used_end.max(at + HEADER_BYTES as u64).min(segment.header.bytes);
     let name = format!("torn-{}-{at}", segment.header.sequence);
-    let bytes = segment.read_around(at, end, &mut BTreeSet::new())?;
+    let bytes = segment.read_or_zeros(at, end, &mut BTreeSet::new())?;
     keep_copy(disk, &name, &bytes)?;
 
     write_zeros(segment, at, end)?;
@@ -35,17 +40,19 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     Ok(())
 }
 
-/// Overwrite the Seal record of the last segment with zeros, because the log continues in its place. Otherwise, if a
-/// crash lost only the first sector of the next write, the Seal would be valid again and hide the rest of that write
-/// from recovery.
+/// Overwrite the *Seal record* with zeros: the table of contents that ends a full segment. The last segment has one if
+/// the process ended before it created the next segment. The log then continues in the place of that record.
+///
+/// Without the zeros, a crash that loses only the first sector of the next write could leave the old Seal record valid.
+/// A scan stops at a Seal record, so the next recovery would not see the rest of that write.
 pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageError> {
     write_zeros(segment, scan.end, scan.used_end)?;
     scan.sealed = false;
     Ok(())
 }
 
-/// Write zeros to the unreadable pieces from `end` on, so that the log can append there. Whole pieces are written,
-/// because for a partial write the kernel would have to read the rest of the piece.
+/// Write zeros to the *pieces* (aligned ranges of 4 KiB) from `end` on that the disk cannot read, so that the log can
+/// append there. Whole pieces are written, because for a partial write the kernel would have to read the rest.
 pub fn zero_unreadable(segment: &Segment, scan: &Scan, end: u64) -> Result<(), StorageError> {
     for at in scan.unreadable.range(end..) {
         tracing::warn!(file = segment.path, offset = at, "the disk cannot read here; no acknowledged data is lost");
@@ -80,8 +87,9 @@ fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
     segment.file.sync_data().map_err(|e| segment.io("sync", e))
 }
 
-/// Keep a copy of a torn write for inspection, and remove the oldest copies. On a full disk no copy is kept, because
-/// its bytes were never acknowledged and the node must still start.
+/// Keep a copy of a torn write for inspection, and remove the oldest copies. On a full disk, files of the log's reserve
+/// are deleted to make room. If that is not enough, no copy is kept: the bytes were never acknowledged, and the node
+/// must still start.
 fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let copied = retry_when_full(&|| delete_spare_of(disk), || write_copy(disk, name, bytes));
     match copied {
@@ -113,7 +121,7 @@ fn remove_oldest_copies(disk: &dyn Disk) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// The sequence of the segment and the offset in the name of a copy of a torn write; `None` for other files.
+/// Parse the name of a copy, `torn-SEGMENT-OFFSET`, into these two numbers. `None` for other files.
 pub fn torn_position(name: &str) -> Option<(u32, u64)> {
     let (segment, offset) = name.strip_prefix("torn-")?.split_once('-')?;
     Some((segment.parse().ok()?, offset.parse().ok()?))

@@ -5,25 +5,27 @@
 //! data that the node has promised to keep. For example, entry 42 does not verify. If a later record says that the
 //! segment was synced beyond entry 42, it is corruption. Otherwise it is a torn write.
 //!
-//! All segments but the last were completely durable before the next one got its name. Their Seal records list what
-//! they hold, so recovery does not read their bodies. In the last segment it reads the headers of all records. These
-//! also prove up to which offset the segment was durable.
+//! All segments but the last are *sealed*: they were completely durable before the next one was created, and end with a
+//! Seal record, which has a *row* for each of their entries. So recovery reads only their Seal records. In the last
+//! segment it reads the headers of all records. Each header says how far the segment was synced at the time, so
+//! together they prove that the segment was durable up to some offset.
 //!
 //! * After that offset, a record that does not verify is a torn write. Recovery cuts it off, keeps a copy, and logs a
 //!   warning.
 //! * Before that offset, damage is corruption, and nothing is cut off. The node starts only if all of these hold:
 //!   * A valid Raft snapshot covers the missing entries, or other nodes supply them.
-//!   * No vote, truncation or purge is lost with them.
-//!   * A later entry shows how many entries are missing. At the end of the log there is no later entry: there, other
-//!     nodes must have committed entries that fill the damaged range exactly.
+//!   * No record of a vote, or of the removal of entries, is lost with them.
+//!   * It is known how many entries are missing. Usually the index of a later entry shows that. If no entry follows the
+//!     damage, other nodes must have committed entries whose records fill the damaged range exactly.
 //!
-//! Data that the disk cannot read counts as damaged. There is one difference: if the log ends in an unreadable part,
-//! nothing is cut off and the node does not start. That part may have held the last acknowledged records together with
-//! the records that proved them durable, and after a power failure of all nodes no other copy may exist.
+//! Data that the disk cannot read counts as damaged, with one difference: if the log ends in an unreadable part,
+//! nothing is cut off and the node does not start. That part may have held acknowledged records, and also the later
+//! headers that proved them durable. After a power failure of all nodes, no other copy of those records may exist.
 //!
-//! Decision: everything that is not proven durable is written again and synced before the log is used. If a sync
-//! failed, the records are still in the page cache, readable but marked clean. After a restart without a power failure,
-//! another sync would succeed without writing them. Cost: the last batch is written twice.
+//! Decision: the records after the proven offset are written again and synced before the log is used. A sync alone
+//! would not do. The previous process may have ended because a sync failed. The records are then still readable in the
+//! page cache, but marked clean, so another sync would succeed without writing them. Cost: the last records are written
+//! twice.
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records
 //! to separate crashes from corruption.
@@ -57,10 +59,10 @@ use super::writer::create::create_segment;
 use replay::Replay;
 use tail::open_tail;
 
-/// Open the log on `disk`, or create it.
+/// Open the log on `disk`, or create it. Returns the log's state in memory, and the place where the writer continues.
 pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Result<(Memory, Tail), StorageError> {
-    // The previous process may have ended between a rename and its sync. Files that are used from now on must keep
-    // their names.
+    // The previous process may have ended between a rename and its sync. Make the names durable, so that a crash cannot
+    // undo a rename on which this process relies.
     disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", "", e))?;
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     remove_unfinished(disk, &names)?;
@@ -82,7 +84,7 @@ fn sorted_sequences(names: &[String]) -> Vec<u32> {
     sequences
 }
 
-/// Remove the temporary files of segments, spares and snapshots that the previous process did not finish.
+/// Remove the files that the previous process did not finish, and so left under their temporary names.
 fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), StorageError> {
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {
         disk.remove(name).map_err(|e| disk.io_error("remove", name, e))?;
@@ -90,7 +92,8 @@ fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), StorageErr
     Ok(())
 }
 
-/// The existing spares. Those with another size, or with blocks that are not allocated, are removed.
+/// The names of the *spares*: the preallocated files from which new segments are made. Spares that do not have the
+/// size of a segment, or whose blocks are not all allocated, are removed.
 fn usable_spares(disk: &dyn Disk, options: &Options) -> Result<Vec<String>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let (usable, useless): (Vec<_>, Vec<_>) =
@@ -117,7 +120,8 @@ fn create(disk: &dyn Disk, options: &Options, names: &[String]) -> Result<(Memor
 
     let sequence = 1;
     let recorded = RecordedState::default();
-    let (segment, end) = create_segment(disk, options, None, sequence, &recorded)?;
+    let spare = None;
+    let (segment, end) = create_segment(disk, options, spare, sequence, &recorded)?;
     let segments = BTreeMap::from([(sequence, segment.clone())]);
     let memory = Memory::new(Index::default(), segments, sequence, options);
     Ok((memory, Tail::of_new_segment(segment, end, recorded)))
@@ -131,6 +135,7 @@ fn reopen(
     last: u32,
     fetch: &FetchEntries,
 ) -> Result<(Memory, Tail), StorageError> {
+    // `replay` rebuilds the positions of all entries and bodies from the rows of each segment, oldest first.
     let mut replay = Replay::default();
     let mut segments = BTreeMap::new();
     for sequence in sealed {
@@ -140,6 +145,7 @@ fn reopen(
             segment.bounds.add(row);
         }
         replay.apply(&rows);
+        // Close the file, because a log may have more segments than the process has descriptors.
         segment.release();
         segments.insert(*sequence, segment);
     }
@@ -148,19 +154,20 @@ fn reopen(
     let (mut tail, mut fetched) = open_tail(disk, last_segment, &mut replay, fetch)?;
     segments.insert(last, tail.segment.clone());
 
-    // Each entry that is still missing must come from another node, or be covered by a snapshot.
+    // Each entry that is still missing must come from another node, or be covered by a Raft snapshot. In the latter
+    // case the log is purged up to that snapshot: its last entry becomes the new *purge point*.
     fetched.extend(replay.fetch_missing(disk, &tail.recorded, fetch)?);
     let (index, new_purge_point) = replay.into_index(disk, &mut tail.recorded)?;
 
-    // The fetched entries and a new purge point become the first jobs of the writer.
+    // The fetched entries and the new purge point exist only in memory so far. Queue them for the writer.
     let mut memory = Memory::new(index, segments, last, options);
     for entry in fetched {
         memory.repair(entry);
     }
     memory.vote = tail.recorded.vote.clone();
     memory.committed = tail.recorded.committed;
-    // The method limits the recorded committed point to the last entry of the log.
-    memory.committed = memory.committed();
+    // The recorded commit may be ahead of the entries that have survived.
+    memory.committed = memory.durable_committed();
     if let Some(upto) = new_purge_point {
         memory.push(Job::Purge { upto });
     }
@@ -178,8 +185,7 @@ fn open_segment(disk: &dyn Disk, sequence: u32) -> Result<Arc<Segment>, StorageE
     }
 }
 
-/// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the headers; then the
-/// header of the Seal record or the trailer must show that no record after the last one is missing.
+/// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the record headers.
 fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRow>, StorageError> {
     if let Some(rows) = read_seal(segment)? {
         return Ok(rows);
@@ -190,9 +196,12 @@ fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRo
         "the Seal record of this segment is damaged; reading the record headers instead"
     );
     let scan = scan(segment)?;
-    if !scan.sealed && read_trailer(segment)? != Some(scan.end) {
+    // The scan has missed no last record if it has reached the Seal record. Either that record's header is intact, or
+    // the trailer at the end of the file points to the offset where the scan has stopped.
+    let has_reached_seal = scan.sealed || read_trailer(segment)? == Some(scan.end);
+    if !has_reached_seal {
         return Err(segment.damaged(scan.end, None, "a record at the end of a sealed segment is not readable"));
     }
-    replay.note_gaps(segment, &scan, scan.gaps.len())?;
+    replay.check_gaps(segment, &scan, scan.gaps.len())?;
     Ok(rows_of(&scan))
 }

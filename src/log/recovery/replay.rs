@@ -1,11 +1,14 @@
-//! Rebuilds the index from the records of all segments, and fills in entries that are missing because of damage.
+//! Rebuilds the [`Index`], the positions of all entries and bodies, from the records of all segments. Also fills in
+//! entries that are missing because of damage.
 //!
-//! Recovery passes the rows of each segment to [`Replay::apply`], oldest first. Later records override earlier ones: a
-//! truncation removes entries, and a repair replaces the position of an entry.
+//! A *row* describes one record: its kind, its entry id and its position. Recovery passes the rows of each segment to
+//! [`Replay::apply`], oldest first. Later records override earlier ones: a truncation removes entries, a *repair* is an
+//! intact copy that replaces a damaged entry, and an *import* is a body without its entry.
 //!
-//! The resulting log must have no holes between the purge point and the last entry. For example, the header of entry 42
-//! is damaged, so the replay finds only 41 and 43. If a snapshot covers entry 42, the purge point moves up to that
-//! snapshot. Otherwise entry 42 is fetched from another node. If neither is possible, the log does not open.
+//! The Raft log begins after the *purge point*, the last entry that was purged in favour of a Raft snapshot. From there
+//! to the last entry, no entry may be missing. For example, the header of entry 42 is damaged, so the replay finds only
+//! 41 and 43. If a Raft snapshot covers entry 42, the purge point moves up to that snapshot. Otherwise entry 42 is
+//! fetched from another node. If neither is possible, the log does not open.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -32,28 +35,30 @@ struct LocatedEntry {
 /// The entries and bodies according to the records that were applied so far.
 #[derive(Default)]
 pub struct Replay {
-    /// By log index. Includes purged entries, whose bodies may still be live.
+    /// By log index. Includes purged entries, because files may still use their bodies.
     entries: BTreeMap<u64, LocatedEntry>,
     /// The newest import of each log index.
     imports: BTreeMap<u64, Position>,
     /// The records that later records have truncated or replaced.
     dead: Vec<Position>,
-    /// The first damage, which is reported if no snapshot covers it.
+    /// The first damaged range that was found. It is the error to report if entries stay missing.
     damage: Option<StorageError>,
 }
 
 /// The usable part of a damaged log.
 pub struct SalvagedIndex {
     pub index: Index,
+    /// The purge point and the last entry of `index`.
     pub recorded: RecordedState,
     /// From the first missing entry to the last entry that was found after it. `None`: no entry follows a missing one.
     pub unusable: Option<RangeInclusive<u64>>,
 }
 
 impl Replay {
-    /// Remember the damage of the first `count` gaps of a segment. An error if a control record was lost in one of
-    /// them.
-    pub fn note_gaps(&mut self, segment: &Segment, scan: &Scan, count: usize) -> Result<(), StorageError> {
+    /// Check the first `count` *gaps* of a segment: ranges whose record headers are damaged. Lost entries may still be
+    /// replaced, so such damage is only remembered. But it is an error if a gap held a *control record*, such as a vote
+    /// or a truncation. Each header counts the control records so far, so the count must be the same around the gap.
+    pub fn check_gaps(&mut self, segment: &Segment, scan: &Scan, count: usize) -> Result<(), StorageError> {
         for gap in &scan.gaps[..count] {
             let record_before = scan.records[..gap.records_before].last();
             let controls_before_gap = record_before.map_or(0, |record| record.header.controls);
@@ -71,6 +76,7 @@ impl Replay {
         for row in rows {
             match row.kind {
                 RecordKind::Entry => {
+                    // An entry replaces any older entries from its index on.
                     self.truncate(row.id.index);
                     self.entries.insert(row.id.index, LocatedEntry { id: row.id, position: row.position });
                 }
@@ -80,14 +86,15 @@ impl Replay {
                         self.dead.push(replaced);
                     }
                 }
-                // A truncation names the last entry that it keeps. If it keeps none, the sum wraps to 0.
+                // A truncation names the last entry that it keeps. If it keeps none, `u64::MAX` wraps to 0.
                 RecordKind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
                 _ => {}
             }
         }
     }
 
-    /// Apply a repair: its copy replaces the damaged record of the entry, which the scan may not have found.
+    /// Apply a repair: its copy replaces the damaged record of the entry. If that record was not found at all, the copy
+    /// is simply added.
     fn repair(&mut self, row: &SealRow) {
         let entry = self.entries.entry(row.id.index).or_insert(LocatedEntry { id: row.id, position: row.position });
         if entry.id != row.id {
@@ -107,7 +114,8 @@ impl Replay {
         }
     }
 
-    /// Fetch the missing entries that no snapshot covers. Returns those that were added.
+    /// Fetch the missing entries that no Raft snapshot covers, and return those that were added. `recorded` gives the
+    /// purge point and the last entry.
     pub fn fetch_missing(
         &mut self,
         disk: &dyn Disk,
@@ -115,6 +123,7 @@ impl Replay {
         fetch: &FetchEntries,
     ) -> Result<Vec<Entry>, StorageError> {
         let mut missing = self.missing(recorded);
+        // Finding the newest valid snapshot reads its whole file, so that is done only if needed.
         if !missing.is_empty() {
             let first_uncovered = newest_snapshot(disk)?.map_or(0, |last| last.index + 1);
             missing.retain(|range| range.end > first_uncovered);
@@ -159,7 +168,7 @@ impl Replay {
         let mut expected = recorded.purged.map_or(0, |purged| purged.index + 1);
         let next = recorded.last.map_or(0, |last| last.index + 1).max(expected);
         let mut missing = Vec::new();
-        // With `next` as a sentinel, entries that are missing at the end are found too.
+        // `next` is treated as present, so that entries which are missing just before it form a range too.
         let present = self.entries.range(expected..next).map(|(index, _)| *index);
         for index in present.chain([next]) {
             if expected < index {
@@ -177,6 +186,7 @@ impl Replay {
         disk: &dyn Disk,
         recorded: &mut RecordedState,
     ) -> Result<(Index, Option<EntryId>), StorageError> {
+        // A snapshot that covers the last missing entry covers all earlier ones too.
         let new_purge_point = match self.missing(recorded).last() {
             None => None,
             Some(range) => Some(self.covering_snapshot(disk, range.end - 1)?),
@@ -217,9 +227,10 @@ impl Replay {
             return Ok(last);
         }
 
+        // Prefer the error of the damaged range, which names the file and the offset.
         match damage.map(StorageError::duplicate) {
-            Some(StorageError::Damaged { file, offset, index: known, what }) => {
-                Err(StorageError::Damaged { file, offset, index: known.or(Some(index)), what })
+            Some(StorageError::Damaged { file, offset, index: damaged_index, what }) => {
+                Err(StorageError::Damaged { file, offset, index: damaged_index.or(Some(index)), what })
             }
             _ => {
                 let what = "an entry of the log is missing".into();
@@ -245,7 +256,8 @@ impl Replay {
             }
         }
 
-        // The imports come last: each replaces the purged body with its index, and adds that body to `dead`.
+        // An import replaces the purged body with its index, and `set_body` adds that body to `index.dead`. So the
+        // imports are added after the entries, and after `index.dead` is set.
         index.dead = self.dead;
         for (log_index, position) in self.imports {
             index.set_body(log_index, BodyPosition { kind: RecordKind::Import, position });

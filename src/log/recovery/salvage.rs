@@ -1,10 +1,12 @@
-//! Opens a log that recovery refuses, with all that can still be read. Acknowledged entries may be missing, so no node
-//! may run on the result.
+//! Opens a log that is too damaged for a normal start, with all that can still be read. Acknowledged entries may be
+//! missing, so no node may run on the result.
 //!
-//! For example, the newest intact snapshot ends at entry 40, and entry 45 is lost. The salvaged log then holds the
-//! entries 41 to 44, and all bodies up to there that can be found. The later entries are reported as unusable.
+//! For example, the newest intact Raft snapshot ends at entry 40, and entry 45 is lost. The salvaged log then holds the
+//! entries 41 to 44, and those bodies of the entries up to 44 that can be found. The later entries are reported as
+//! unusable.
 //!
-//! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), so the writes here change no file.
+//! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), which keeps all writes in memory. So the code
+//! here can extend and create segments without changing a file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +26,7 @@ use crate::writer::Tail;
 use crate::writer::create::create_segment;
 
 /// Open the log with the entries from the newest intact snapshot up to the first missing entry. An error for each loss
-/// is added to `damage`.
+/// is added to `damage`. Returns the log's state in memory, and the place where its writer would continue.
 pub fn salvage(
     disk: &dyn Disk,
     options: &Options,
@@ -32,6 +34,8 @@ pub fn salvage(
 ) -> Result<(Memory, Tail), StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let sequences = sorted_sequences(&names);
+
+    // `replay` collects the positions of the entries and bodies in all segments, oldest first.
     let mut replay = Replay::default();
     let mut segments = BTreeMap::new();
     for sequence in &sequences {
@@ -42,7 +46,7 @@ pub fn salvage(
             Err(error) => damage.push(error),
         }
     }
-    // A segment that cannot be opened has failed twice, usually with the same error.
+    // `salvage_segment` tries twice to open a segment. If both attempts fail, they usually report the same error.
     damage.dedup_by_key(|error| error.to_string());
 
     let SalvagedIndex { index, recorded, unusable } = replay.into_salvaged_index(newest_snapshot(disk)?);
@@ -51,9 +55,10 @@ pub fn salvage(
         damage.push(StorageError::Damaged { file: disk.path_of(""), offset: 0, index: Some(*unusable.start()), what });
     }
 
-    // Every log needs an active segment, even if nothing is appended.
+    // Every log needs a segment to append to, even if nothing is appended. It is a new file, not a preallocated spare.
     let sequence = sequences.last().map_or(1, |last| last.saturating_add(1));
-    let (segment, end) = create_segment(disk, options, None, sequence, &recorded)?;
+    let spare = None;
+    let (segment, end) = create_segment(disk, options, spare, sequence, &recorded)?;
     segments.insert(sequence, segment.clone());
     let tail = Tail::of_new_segment(segment, end, recorded);
     Ok((Memory::new(index, segments, sequence, options), tail))
@@ -79,13 +84,15 @@ fn salvage_segment(
     Ok(segment)
 }
 
-/// Extend a truncated segment with zeros to the length in its header. The checksums of its records tell what is left.
+/// Extend a truncated segment with zeros to the length in its header, so that it opens. The lost records then fail
+/// their checksums, like other damage.
 fn restore_length(disk: &dyn Disk, sequence: u32) -> io::Result<()> {
     let file = disk.open(&segment_name(sequence))?;
     let mut bytes = [0; HEADER_BYTES];
     file.read_at(0, &mut bytes)?;
     match SegmentHeader::decode(&bytes) {
         Ok(header) => file.preallocate(header.bytes),
+        // The header is damaged. The caller's next attempt to open the segment reports that.
         Err(_) => Ok(()),
     }
 }

@@ -1,15 +1,19 @@
 //! Recovers the last segment: separates torn writes from corruption, cuts off torn writes, and makes the rest durable.
 //!
-//! Each record says how far the segment was synced when the record was written. The largest of these offsets is the
-//! *proven* offset. Damage before it is corruption, and damage after it is a torn write. A range whose record headers
-//! are damaged is a [`Gap`]. For example:
+//! A *torn write* is one that a crash has interrupted. It was never acknowledged, so it can be dropped. *Corruption* is
+//! damage to records that were durable, and must be repaired.
+//!
+//! To tell them apart, each record says how far the segment was synced when the record was written. The largest of
+//! these offsets is the *proven* offset. Damage before it is corruption, and damage after it is a torn write. A
+//! [`Scan`] lists the records with intact headers, and each range between them whose headers are damaged, a [`Gap`].
+//! For example:
 //!
 //! ```text
 //! entry 41 │ gap │ entry 43 │ entry 44 │ entry 45 with a wrong body │ entry 46
 //!                           ▲ proven
 //! ```
 //!
-//! The gap is corruption: entry 42 was acknowledged, so a snapshot or another node must replace it. Entry 45 is a torn
+//! The gap is corruption: entry 42 was durable, so a Raft snapshot or another node must replace it. Entry 45 is a torn
 //! write, and is cut off together with entry 46. Entry 44 is intact, but may exist only in the page cache, so it is
 //! written again and synced.
 //!
@@ -33,7 +37,8 @@ use crate::segment::scan::{Gap, Scan, ScannedRecord, gap_damage, is_intact, scan
 use crate::segment::seal::rows_of;
 use keelfs_base::bugs::{self, Bug};
 
-/// Open the last segment. Also returns copies of the damaged entries at its end, which were fetched from other nodes.
+/// Open the last segment, and add its records to `replay`, which rebuilds the log's index. Returns the place where the
+/// writer continues. If the last entries were corrupt, also returns their copies, which were fetched from other nodes.
 pub fn open_tail(
     disk: &dyn Disk,
     segment: Arc<Segment>,
@@ -41,6 +46,7 @@ pub fn open_tail(
     fetch: &FetchEntries,
 ) -> Result<(Tail, Vec<Entry>), StorageError> {
     let mut scan = scan(&segment)?;
+    // Every segment begins with a State record, which repeats the vote and the ends of the log.
     let Some(state) = scan.records.first().filter(|record| record.header.kind == RecordKind::State).copied() else {
         return Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable"));
     };
@@ -49,11 +55,13 @@ pub fn open_tail(
 
     // The gaps before the proven offset are corruption. They are the first `corrupt_gaps` of all gaps.
     let corrupt_gaps = if bugs::is_enabled(Bug::TruncatedDamage) {
+        // A deliberate bug that the tests must find: corruption is cut off like a torn write, so acknowledged entries
+        // are lost.
         0
     } else {
         scan.gaps.iter().take_while(|gap| gap.at < proven).count()
     };
-    replay.note_gaps(&segment, &scan, corrupt_gaps)?;
+    replay.check_gaps(&segment, &scan, corrupt_gaps)?;
     let fetched = fetch_lost_end(&segment, &scan, corrupt_gaps, fetch)?;
 
     // Damage after the proven offset is a torn write. Cut it off, and make the unproven records before it durable.
@@ -74,7 +82,8 @@ pub fn open_tail(
         recorded.last = Some(entry.id);
     }
 
-    // Records that were cut off or overwritten no longer count, and prove nothing.
+    // The writer continues the count of control records (votes, truncations and the like) and the proven offset. Both
+    // are taken from the remaining records only, because the records that were cut off are gone from the disk.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
     let durable = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
     let still_proven = durable.max(state.position.end());
@@ -92,19 +101,22 @@ fn prepare_for_appends(
     zero_unreadable(segment, scan, torn_at.unwrap_or(scan.end))?;
     match torn_at {
         Some(at) => cut(disk, segment, scan, at)?,
-        // The process ended after it had sealed this segment, and before it had created the next one.
+        // The process ended after it had sealed this segment as full, and before it had created the next one.
         None if scan.sealed => remove_seal(segment, scan)?,
         None => {}
     }
 
-    // If the data directory was copied, the file may have holes where nothing was written yet. They must not fail later
-    // writes.
+    // If the data directory was copied, the file may have holes where nothing was written yet. Allocate them now, so
+    // that no later append finds the disk full. If it is full already, files of the log's reserve make room.
     retry_when_full(&|| delete_spare_of(disk), || allocate(&*segment.file, segment.header.bytes))
         .map_err(|e| segment.io("allocate", e))
 }
 
-/// Fetch the entries of corrupt gaps that no entry follows. A later entry would show how many are missing. Without one,
-/// this log cannot tell whether acknowledged entries were lost, so other nodes must have them.
+/// Fetch the entries of the corrupt gaps at the end of the log.
+///
+/// If an entry follows a gap, its index shows which entries are missing, and `Replay` replaces them later. At the end
+/// of the log, nothing shows that. Acknowledged entries may be lost there, so it is an error unless other nodes supply
+/// entries that fill the gap.
 fn fetch_lost_end(
     segment: &Segment,
     scan: &Scan,
@@ -130,14 +142,18 @@ fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<boo
     let last_before = recorded_state(segment, before)?.last.map(|last| last.index);
     Ok(after.iter().any(|record| match record.header.kind {
         RecordKind::Entry => true,
-        // An earlier recovery has fetched this entry for the gap.
+        // A Repair record is the copy of a damaged entry. If that entry is new, an earlier recovery has fetched it for
+        // this gap.
         RecordKind::Repair => Some(record.header.id.index) > last_before,
         _ => false,
     }))
 }
 
 /// Fetch the entries of a gap at the end of the log. `None` if other nodes have no committed entries that fill the gap
-/// exactly. If this log held different entries with the same length, they were never committed, so nothing is lost.
+/// exactly.
+///
+/// The gap may have held other entries that happen to have the same length. Then nothing is lost either: the fetched
+/// entries are the committed ones at these indexes, so the others were never committed.
 fn fetch_gap(
     segment: &Segment,
     scan: &Scan,
@@ -153,6 +169,7 @@ fn fetch_gap(
     }
 
     let recorded = recorded_state(segment, before)?;
+    // Only committed entries are purged.
     let committed = later(recorded.committed, recorded.purged).map(|id| id.index);
 
     // Lay the fetched entries out as the writer would have, until they reach the end of the gap.
@@ -173,12 +190,13 @@ fn fetch_gap(
 /// differ from this log up to `last`. `committed` is the last index that this log knows to be committed.
 fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchEntries) -> Option<Entry> {
     let next = last.map_or(0, |last| last.index + 1);
+    // Fetch the entry with its neighbours on both sides. The earlier neighbour is compared with `last`.
     let fetched = fetch(next.saturating_sub(1)..next + 2);
 
     if let Some(last) = last {
         let is_same_log = match fetched.iter().find(|entry| entry.id.index == last.index) {
             Some(theirs) => theirs.id == last,
-            // There is nothing to compare, but committed entries are the same on all nodes.
+            // The other node has not sent its entry at this index. But a committed entry is the same on all nodes.
             None => Some(last.index) <= committed,
         };
         if !is_same_log {
@@ -188,11 +206,14 @@ fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchE
     fetched.into_iter().find(|entry| entry.id.index == next && matches!(entry.body, Body::Bytes(_)))
 }
 
-/// Whether a gap held only one import or repair of an earlier entry, so that no new entry is lost. The damaged header
-/// counts as proof if four fields agree: the kind, the index, and the two lengths, which must fill the gap exactly.
+/// Whether a gap held only one copy of earlier data, so that no new entry is lost. Such a copy is an Import record,
+/// with the body of an entry, or a Repair record.
+///
+/// The header of the record is damaged, so no single field is reliable. It is believed if four fields all fit: the kind
+/// is that of a copy, the index is that of an earlier entry, and the two lengths fill the gap exactly.
 fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     // The header cannot be decoded, so its fields are read by their offsets in `segment::format`.
-    let head = segment.read_around(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
+    let head = segment.read_or_zeros(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
     let kind = head[8];
     let index = get_u64(&head, 32);
     let position = Position {
@@ -211,6 +232,7 @@ fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, S
 
 /// The start of the first torn write, if there is one: the first damaged header, command or body from `proven` on.
 fn first_torn(segment: &Segment, scan: &Scan, proven: u64, corrupt_gaps: usize) -> Result<Option<u64>, StorageError> {
+    // The first gap that is not corruption begins with a torn header. So may the bytes behind the last valid record.
     let torn_header_at = match scan.gaps.get(corrupt_gaps) {
         Some(gap) => Some(gap.at),
         None => scan.torn.then_some(scan.end),
@@ -229,12 +251,13 @@ fn first_torn(segment: &Segment, scan: &Scan, proven: u64, corrupt_gaps: usize) 
     Ok(torn_header_at)
 }
 
-/// An error if the log ends in a part that the disk cannot read, because that part may have held acknowledged records.
-/// Also if the cut would be within an unreadable piece, because the records before it in the same piece could not be
-/// kept.
+/// An error if the disk cannot read the end of the log. A disk loses data in *pieces*, aligned ranges of 4 KiB.
 fn check_end_is_readable(segment: &Segment, scan: &Scan, torn_at: Option<u64>) -> Result<(), StorageError> {
     let unreadable_at = match torn_at {
+        // The cut would be in the middle of an unreadable piece. Such a piece can only be overwritten as a whole, which
+        // would also remove the records before the cut.
         Some(at) if !at.is_multiple_of(PIECE_BYTES) && scan.is_unreadable(at) => at,
+        // The unreadable piece behind the last valid record may have held further, acknowledged records.
         _ if scan.is_unreadable(scan.end) => scan.end,
         _ => return Ok(()),
     };

@@ -1,4 +1,10 @@
-//! The bytes of a segment file. All numbers are little-endian.
+//! The bytes of a segment file.
+//!
+//! A segment is a sequence of *records*. Most are Raft entries; [`RecordKind`] lists the others, such as the State
+//! record at the start of each segment, and the Seal record, a table of contents that ends a full segment. The
+//! *sequence* is the number of a segment, which is also in the file's name.
+//!
+//! The layout gives the offset and the length of each field. All numbers are little-endian.
 //!
 //! ```text
 //! segment   header 64 │ State record │ records … │ Seal record │ unused … │ trailer 64 (only once sealed)
@@ -21,21 +27,22 @@
 //! ```
 //!
 //! Every record has a *command* and a *body*, which may be empty. In a record that is no entry, the command holds the
-//! record's data, such as a vote: see [`RecordKind`]. The header of a record and its table are together the *head*.
-//! The *sequence* is the number of a segment, which is also in the file's name.
+//! record's data, such as a vote. The header of a record and its table of checksums are together the *head*.
 //!
 //! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of
-//! 4 KiB, so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each
-//! new segment has another one, so neither the previous content of a recycled file nor record bytes that a user stored
-//! in a file ever have a valid checksum.
+//! 4 KiB, so that a hole can be punched in its place.
+//!
+//! A segment may contain bytes that only look like records: the file may be reused from an older segment, and a user
+//! may store a copy of a segment in keelfs. So, as in SQLite's WAL, each new segment has another random *salt*, which
+//! is part of the checksum of each record header. Such foreign records then have wrong checksums.
 //!
 //! Two fields of a record tell recovery about the records before it. For example, the record at offset 4096 is damaged:
 //!
-//! * If a later record has `durable` 8192, the damaged record was synced, so this is corruption and not a torn write.
-//!   `durable` is an offset and not a log index. So it works for all kinds of records, also for votes, and also if the
-//!   damaged header no longer shows its index.
-//! * If the count of [control records](RecordKind::is_control) has not risen across the damaged range, that range held
-//!   no vote, truncation or purge.
+//! * If a later record has `durable` 8192, the damaged record was synced. So the disk has corrupted it, and it is not
+//!   merely a write that a crash interrupted. `durable` is an offset and not a log index. So it works for all kinds of
+//!   records, also for votes, and also if the damaged header no longer shows its index.
+//! * Each record counts the *control records* up to itself: votes, truncations, purges, and State and Seal records. If
+//!   the count has not risen across the damaged range, that range held none of these.
 
 use std::ops::Range;
 
@@ -70,7 +77,7 @@ const RECORD_MAGIC: &[u8; 4] = b"kREC";
 pub enum RecordKind {
     /// An entry of the Raft log: command and body.
     Entry = 1,
-    /// The body of an entry, received from a peer outside the Raft log.
+    /// A body without its entry: a copy from a peer, or a body that compaction has moved.
     Import = 2,
     /// A *mark*: how far the log is known to be committed. A mark that is written after a sync also shows, in its
     /// header, how far the segment is durable.
@@ -81,8 +88,8 @@ pub enum RecordKind {
     Truncate = 5,
     /// Removes the entries up to the given one from the Raft log.
     Purge = 6,
-    /// The first record of every segment: the current vote, commit, last entry and purge point, so that older segments
-    /// can be removed.
+    /// The first record of every segment. It repeats the current vote, and the last committed, the last appended and
+    /// the last purged entry, so that older segments can be removed.
     State = 7,
     /// The last record of a full segment: a table of contents, with a [`SealRow`] for each entry, import, truncation
     /// and repair. It spares recovery reading the whole segment.
@@ -98,7 +105,7 @@ impl RecordKind {
     }
 
     /// Whether this is a *control record*: a vote, a truncation, a purge, or the first or last record of a segment.
-    /// Losing one changes more than which entries are missing.
+    /// A lost entry can be fetched from a peer again, but a lost control record cannot.
     pub fn is_control(self) -> bool {
         !matches!(self, RecordKind::Entry | RecordKind::Import | RecordKind::Mark | RecordKind::Repair)
     }
@@ -199,7 +206,7 @@ impl SegmentHeader {
 /// Where a record is, and the lengths of its parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The sequence of the segment; 0 until the record is written.
+    /// The sequence of the segment. Sequences begin at 1, so 0 means that the record is not written yet.
     pub segment: u32,
     pub offset: u32,
     pub command_bytes: u32,
@@ -281,7 +288,7 @@ pub struct RecordHeader {
     pub command_crc: u32,
 }
 
-/// The id in the header of a record that has none.
+/// The id in the header of a record that refers to no entry, such as a vote.
 pub const NO_ID: EntryId = EntryId { term: 0, node: 0, index: 0 };
 
 /// Append the header and checksum table of a record at `offset` to `out`.
@@ -309,6 +316,7 @@ pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader
 }
 
 /// The checksum of a head. It also covers the salt and the position, so that a record is valid only in its own place.
+/// Bytes 60..64 of the head are left out, because they store this checksum.
 fn record_crc(segment: &SegmentHeader, offset: u32, head: &[u8]) -> u32 {
     let mut seed = [0; 16];
     put_u64(&mut seed, 0, segment.salt);
@@ -352,7 +360,7 @@ pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
     })
 }
 
-/// The index in the id of a truncation that keeps no entry.
+/// The id in the header of a truncation is the last entry that it keeps. If it keeps none, the id has this index.
 pub const KEEPS_NOTHING: u64 = u64::MAX;
 
 /// The id, unless its index is so large that no writer could have written it.
@@ -379,7 +387,7 @@ pub fn is_body_intact(head: &[u8], body: &[u8]) -> bool {
     corrupt_block(head, 0, body).is_none()
 }
 
-/// One row of a Seal record, which describes one record of the segment.
+/// One row of a Seal record, which describes one record of the segment. Offsets and lengths:
 ///
 /// ```text
 /// 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command bytes │ 32 4 body bytes │ 36 1 kind │ 37 3 zero
@@ -425,7 +433,7 @@ impl SealRow {
     }
 }
 
-/// The state of the log according to its records. The first record of every segment repeats it. Encoded as three
+/// The content of a State record: the last purged, committed and appended entry, and the vote. Encoded as three
 /// optional ids (1 + 24 bytes each), a byte that is 1 if there is a vote, and the vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedState {
@@ -438,6 +446,10 @@ pub struct RecordedState {
 /// Bytes of an optional id.
 pub const ID_BYTES: usize = 25;
 
+/// The error for bytes that are no valid encoding of an id or of a [`RecordedState`].
+#[derive(Debug)]
+pub struct Undecodable;
+
 impl RecordedState {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(4 * ID_BYTES);
@@ -449,9 +461,9 @@ impl RecordedState {
         out
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<RecordedState> {
-        let (has_vote, vote) = bytes.get(3 * ID_BYTES..)?.split_first()?;
-        Some(RecordedState {
+    pub fn decode(bytes: &[u8]) -> Result<RecordedState, Undecodable> {
+        let Some([has_vote, vote @ ..]) = bytes.get(3 * ID_BYTES..) else { return Err(Undecodable) };
+        Ok(RecordedState {
             purged: decode_id(&bytes[..ID_BYTES])?,
             committed: decode_id(&bytes[ID_BYTES..2 * ID_BYTES])?,
             last: decode_id(&bytes[2 * ID_BYTES..3 * ID_BYTES])?,
@@ -472,15 +484,18 @@ pub fn encode_id(id: Option<EntryId>) -> [u8; ID_BYTES] {
     bytes
 }
 
-/// Decode an optional id. The outer `None`: these bytes are invalid. `Some(None)`: they say that there is no id.
-pub fn decode_id(bytes: &[u8]) -> Option<Option<EntryId>> {
-    match (bytes.len(), bytes.first()?) {
-        (ID_BYTES, 0) => Some(None),
-        (ID_BYTES, 1) => {
+/// Decode the result of [`encode_id`].
+pub fn decode_id(bytes: &[u8]) -> Result<Option<EntryId>, Undecodable> {
+    if bytes.len() != ID_BYTES {
+        return Err(Undecodable);
+    }
+    match bytes[0] {
+        0 => Ok(None),
+        1 => {
             let id = EntryId { term: get_u64(bytes, 1), node: get_u64(bytes, 9), index: get_u64(bytes, 17) };
-            checked_id(RecordKind::Entry, id).map(Some)
+            if id.index <= INDEX_MAX { Ok(Some(id)) } else { Err(Undecodable) }
         }
-        _ => None,
+        _ => Err(Undecodable),
     }
 }
 

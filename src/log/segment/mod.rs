@@ -1,8 +1,9 @@
 //! One segment file, and verified reads of its records.
 //!
-//! A segment is a preallocated file with a sequence of records ([`mod@format`]). The writer appends to the newest
-//! segment, the *active* one, and [seals](seal) it when it is full. A caller finds the [`Position`] of a record in the
-//! index, and reads the record here.
+//! A segment is a preallocated file with a sequence of records ([`mod@format`]). Its number is called its *sequence*.
+//! The writer appends to the newest segment. When that is full, the writer [*seals*](seal) it: it adds a Seal record,
+//! a table of contents with one *row* for each entry. A caller finds the [`Position`] of a record in the log's index in
+//! memory, and reads the record here.
 //!
 //! Disks damage data, so the reads of records return only verified bytes. For example, a read of 100 bytes of a body
 //! fetches the record's *head* (its header and its table of checksums) and the 16 KiB block with those bytes. It checks
@@ -33,7 +34,7 @@ use keelfs_base::limits::BODY_CHECKSUM_BYTES;
 /// Unreadable parts of a file are located in pieces of this size and alignment, the smallest unit that the kernel
 /// reads.
 pub const PIECE_BYTES: u64 = 4 << 10;
-/// Bytes that a scrub reads at a time.
+/// Bytes that [`ReadAhead`] reads at a time.
 const AHEAD_BYTES: u64 = 256 << 10;
 /// Bytes that [`Segment::is_hole`] reads at a time.
 const HOLE_READ_BYTES: u64 = 256 << 10;
@@ -55,7 +56,7 @@ fn is_unreadable(error: &std::io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }
 
-/// An open segment. Readers share it, so they can still read a segment that was removed.
+/// An open segment. Readers hold it in an `Arc`, so they can finish a read after the log has removed the segment.
 pub struct Segment {
     pub header: SegmentHeader,
     pub file: Arc<dyn DiskFile>,
@@ -64,38 +65,42 @@ pub struct Segment {
     pub bounds: IndexBounds,
 }
 
-/// The read-ahead buffer of a scrub. Most records are small, and a direct read for each would load the disk too much.
+/// The read-ahead buffer of the *scrub*, the background task that verifies all records. The scrub bypasses the page
+/// cache. Most records are small, and a read from the disk for each would load the disk too much.
 #[derive(Default)]
 pub struct ReadAhead {
-    /// The sequence of the segment that `bytes` are from; 0 if they are not valid.
-    segment: u32,
+    /// The sequence of the segment that `bytes` are from. `None`: the buffer is not valid.
+    segment: Option<u32>,
     /// The offset of `bytes` in that segment.
     from: u64,
     bytes: Vec<u8>,
 }
 
 impl ReadAhead {
-    /// Bytes `from..to` of a segment. `None` if the disk cannot read them together with the bytes that are read ahead.
+    /// Bytes `from..to` of a segment. Unless the buffer has them, it is filled from `from` on. `None` if that read
+    /// fails, which may be because of bytes after `to`.
     fn get(&mut self, segment: &Segment, from: u64, to: u64) -> Option<&[u8]> {
-        let is_same_segment = self.segment == segment.header.sequence;
+        let is_same_segment = self.segment == Some(segment.header.sequence);
         let covers_range = self.from <= from && to <= self.from + self.bytes.len() as u64;
         if !(is_same_segment && covers_range) {
             let end = to.max(from + AHEAD_BYTES).min(segment.header.bytes);
             // The buffer stays invalid if the read fails.
-            self.segment = 0;
+            self.segment = None;
             self.bytes.resize(end.checked_sub(from)? as usize, 0);
             segment.file.read_past_cache(from, &mut self.bytes).ok()?;
-            self.segment = segment.header.sequence;
+            self.segment = Some(segment.header.sequence);
             self.from = from;
         }
         self.bytes.get((from - self.from) as usize..(to - self.from) as usize)
     }
 }
 
-/// How far the entries of a segment reach, and from which index on the segment truncates the log. This orders the
-/// removal of segments: a segment with a truncation must outlive the older segments that hold the truncated entries.
+/// The highest entry in a segment, and the lowest index from which a record in the segment truncates the Raft log.
+///
+/// This orders the removal of segments. A segment with a truncation must outlive the older segments that hold the
+/// truncated entries, or a restart would find those entries again.
 pub struct IndexBounds {
-    /// One more than the highest index of an entry.
+    /// One more than the highest index of an entry; 0 without entries.
     entries_end: AtomicU64,
     /// The lowest truncated index; `u64::MAX` without a truncation.
     truncated_from: AtomicU64,
@@ -108,9 +113,9 @@ impl Default for IndexBounds {
 }
 
 impl IndexBounds {
-    /// Include a record of the segment.
+    /// Widen the bounds for a record of the segment.
     pub fn add(&self, row: &SealRow) {
-        // A truncation names the last entry that it keeps. If it keeps none, the sum wraps to 0.
+        // A truncation names the last entry that it keeps. If it keeps none, its index is `u64::MAX`, and `next` is 0.
         let next = row.id.index.wrapping_add(1);
         match row.kind {
             RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
@@ -140,7 +145,7 @@ impl IndexBounds {
 }
 
 impl Segment {
-    /// Close the file of a sealed segment. Later reads open the file again by its name.
+    /// Close the file of a sealed segment, to save a descriptor. Later reads open the file again by its name.
     pub fn release(&self) {
         self.file.release(&segment_name(self.header.sequence));
     }
@@ -175,7 +180,8 @@ impl Segment {
         StorageError::Io { operation, file: self.path.clone(), source }
     }
 
-    /// Bytes that are free for records after `end`, with space for the trailer and a Seal record with `rows` rows.
+    /// Bytes that are free for records after the offset `end`. Space is left for a Seal record with `rows` rows, and
+    /// for the trailer at the end of the file, which points to the Seal record.
     pub fn free_bytes(&self, end: u64, rows: usize) -> u64 {
         // The header of the Seal record, the padding after its rows, and the trailer take at most 64 bytes each.
         let seal_bytes = rows * ROW_BYTES + 3 * HEADER_BYTES;
@@ -204,9 +210,9 @@ impl Segment {
         }
     }
 
-    /// Like [`read`](Self::read), with zeros for the pieces that the disk cannot read. Their offsets are added to
-    /// `unreadable`.
-    pub fn read_around(&self, from: u64, to: u64, unreadable: &mut BTreeSet<u64>) -> Result<Vec<u8>, StorageError> {
+    /// Like [`read`](Self::read), but returns zeros for the pieces that the disk cannot read. The offsets of those
+    /// pieces are added to `unreadable`.
+    pub fn read_or_zeros(&self, from: u64, to: u64, unreadable: &mut BTreeSet<u64>) -> Result<Vec<u8>, StorageError> {
         match self.read(from, to) {
             Err(StorageError::Io { source, .. }) if is_unreadable(&source) => {}
             other => return other,
@@ -320,7 +326,8 @@ impl Segment {
         Ok(head)
     }
 
-    /// Verify a head, and that it has the expected kind, index and lengths. A repair counts as an entry.
+    /// Verify a head, and that it has the expected kind, index and lengths. A Repair record is the intact copy of a
+    /// damaged entry, so it is accepted in place of an entry.
     fn check_head(
         &self,
         position: &Position,
@@ -372,8 +379,7 @@ impl Segment {
         }
     }
 
-    /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums. The read-ahead
-    /// buffer may be older than the record, so damage is reported only if a second read finds it too.
+    /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums.
     pub fn verify(
         &self,
         position: &Position,
@@ -388,6 +394,8 @@ impl Segment {
             return Ok(());
         }
 
+        // A failure above proves nothing: the buffer may have been filled before the record was written, or a
+        // neighbouring record may be unreadable. So read this record alone.
         let mut record = vec![0; (to - from) as usize];
         let read = self.file.read_past_cache(from, &mut record).map_err(|e| self.io("read", e));
         read.map_err(|error| self.unreadable_as_damage(index, from, error))?;
@@ -413,7 +421,8 @@ impl Segment {
         decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }
 
-    /// Whether a hole was punched in place of this body: the body is large enough for that, and reads as zeros.
+    /// Whether the log has freed this body by punching a hole. It does so only for large bodies, which then read as
+    /// zeros.
     pub fn is_hole(&self, position: &Position) -> bool {
         if position.body_bytes < LARGE_BODY_BYTES {
             return false;

@@ -1,11 +1,13 @@
 //! Finds the records of a segment by their headers, also behind damage.
 //!
-//! The last segment has no table of contents yet, and that of a sealed segment may be damaged. A *scan* then walks from
-//! header to header: each header gives the length of its record, and so the offset of the next one.
+//! A full segment ends with a *Seal record*, its table of contents. The last segment has none yet, and that of an older
+//! segment may be damaged. A *scan* then walks from header to header: each header gives the length of its record, and
+//! so the offset of the next one.
 //!
-//! If a header is damaged, the scan tries each following multiple of 64 bytes until it finds a valid header. For
-//! example, with the header of entry 42 damaged, it returns the entries 41 and 43, and a [`Gap`] between them. The scan
-//! only reports what it finds. Recovery decides whether a gap is a torn write or corruption.
+//! Records begin at multiples of 64 bytes. So if a header is damaged, the scan tries each following multiple until it
+//! finds a valid header. For example, with the header of entry 42 damaged, it returns the entries 41 and 43, and a
+//! [`Gap`] between them. The scan only reports what it finds. Recovery decides whether a gap is corruption, or a *torn
+//! write*: one that a crash has interrupted.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +35,8 @@ pub struct Gap {
     pub at: u64,
     /// Number of scanned records before the gap.
     pub records_before: usize,
-    /// Number of control records up to the end of the gap, according to the record that follows.
+    /// The number of *control records* (votes, truncations and the like) in the segment up to the end of the gap. Each
+    /// header has such a count, so a comparison with the record before the gap shows whether the gap held one.
     pub controls_before_next: u32,
 }
 
@@ -42,17 +45,18 @@ pub struct Gap {
 pub struct Scan {
     pub records: Vec<ScannedRecord>,
     pub gaps: Vec<Gap>,
-    /// End of the last record, or the offset of the Seal record if there is one.
+    /// The offset at which a further record would begin: the end of the last record in `records`, or the start of the
+    /// Seal record if there is one.
     pub end: u64,
     /// The scan has ended at a Seal record, which is not among `records`.
     pub sealed: bool,
     /// The bytes at `end` begin like a record of this segment, but are not a valid record.
     pub torn: bool,
-    /// End of the last record, including a torn record or the Seal record.
+    /// The end of all bytes that were found written: like `end`, but behind a torn record or the Seal record.
     pub used_end: u64,
     /// The largest [`RecordHeader::durable`] of all records: the segment was certainly synced up to this offset.
     pub durable: u64,
-    /// The offsets of the pieces that the disk cannot read. They count as damaged.
+    /// The offsets of the *pieces*, aligned ranges of 4 KiB, that the disk cannot read. They count as damaged.
     pub unreadable: BTreeSet<u64>,
 }
 
@@ -68,8 +72,10 @@ impl Scan {
     }
 }
 
-/// Find all records of a segment, and the unreadable pieces in the part that was scanned. Without a Seal, that includes
-/// everything after the last record. Reads bodies only to search for the next record after damage.
+/// Find all records of a segment. Bodies are not verified.
+///
+/// The scan stops at a Seal record. Without one, it searches the rest of the file for further records, and so also
+/// finds all unreadable pieces behind the last record.
 pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
     let mut window = Window::new(segment);
     let start = HEADER_BYTES as u64;
@@ -86,12 +92,12 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
         scan.records.push(record);
     }
 
-    // No valid record follows. Look whether a write had begun here.
+    // Without a Seal record, the bytes behind the last valid record may be the beginning of a torn write.
     if !scan.sealed
-        && let Some(head) = window.get(scan.end, HEADER_BYTES as u64)?
+        && let Some(header_bytes) = window.get(scan.end, HEADER_BYTES as u64)?
     {
-        scan.torn = has_record_magic(&segment.header, head);
-        if let Some(torn) = unverified_position(&segment.header, scan.end as u32, head) {
+        scan.torn = has_record_magic(&segment.header, header_bytes);
+        if let Some(torn) = unverified_position(&segment.header, scan.end as u32, header_bytes) {
             scan.used_end = scan.used_end.max(torn.end());
         }
     }
@@ -99,12 +105,14 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
     Ok(scan)
 }
 
-/// The record at the end of the scan. If it is damaged, adds a gap and returns the next valid record, if there is one.
+/// The record at `scan.end`. If there is no valid one, returns the next valid record, and adds the range in between to
+/// `scan.gaps`. `None`: no valid record follows.
 fn next_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<Option<ScannedRecord>, StorageError> {
     if let Some(record) = window.record(scan.end)? {
         return Ok(Some(record));
     }
     let Some(next) = window.search(scan.end + RECORD_ALIGN)? else { return Ok(None) };
+    // The count in a header includes that record itself.
     let controls_before_next = next.header.controls.saturating_sub(next.header.kind.is_control() as u32);
     scan.gaps.push(Gap { at: scan.end, records_before: scan.records.len(), controls_before_next });
     Ok(Some(next))
@@ -136,7 +144,7 @@ impl<'a> Window<'a> {
         }
         if offset < self.from || offset + bytes > self.from + self.bytes.len() as u64 {
             let to = (offset + bytes.max(WINDOW_BYTES)).min(self.segment.header.bytes);
-            self.bytes = self.segment.read_around(offset, to, &mut self.unreadable)?;
+            self.bytes = self.segment.read_or_zeros(offset, to, &mut self.unreadable)?;
             self.from = offset;
         }
         let start = (offset - self.from) as usize;
@@ -146,7 +154,8 @@ impl<'a> Window<'a> {
     /// The record at `offset`, if its header is intact.
     fn record(&mut self, offset: u64) -> Result<Option<ScannedRecord>, StorageError> {
         let segment = &self.segment.header;
-        // The header gives the length of the checksum table, and its own checksum covers that table too.
+        // The checksum of a header also covers the table of the body's checksums, which follows the header. So read the
+        // header for the length of that table, and then both together: the *head*.
         let Some(header_bytes) = self.get(offset, HEADER_BYTES as u64)? else { return Ok(None) };
         let Some(position) = unverified_position(segment, offset as u32, header_bytes) else { return Ok(None) };
         let Some(head) = self.get(offset, position.head_bytes() as u64)? else { return Ok(None) };
@@ -176,8 +185,8 @@ pub fn gap_damage(segment: &Segment, scan: &Scan, gap: &Gap) -> StorageError {
 pub fn is_intact(segment: &Segment, record: &ScannedRecord) -> Result<bool, StorageError> {
     let position = &record.position;
     let mut unreadable = BTreeSet::new();
-    let head = segment.read_around(position.offset as u64, position.command_at(), &mut unreadable)?;
-    let body = segment.read_around(position.body_at(), position.body_end(), &mut unreadable)?;
+    let head = segment.read_or_zeros(position.offset as u64, position.command_at(), &mut unreadable)?;
+    let body = segment.read_or_zeros(position.body_at(), position.body_end(), &mut unreadable)?;
     if !unreadable.is_empty() || !is_body_intact(&head, &body) {
         return Ok(false);
     }
@@ -188,7 +197,7 @@ pub fn is_intact(segment: &Segment, record: &ScannedRecord) -> Result<bool, Stor
 pub fn read_command(segment: &Segment, record: &ScannedRecord) -> Result<Option<Vec<u8>>, StorageError> {
     let from = record.position.command_at();
     let mut unreadable = BTreeSet::new();
-    let command = segment.read_around(from, from + record.position.command_bytes as u64, &mut unreadable)?;
+    let command = segment.read_or_zeros(from, from + record.position.command_bytes as u64, &mut unreadable)?;
     let is_intact = unreadable.is_empty() && crc32c::crc32c(&command) == record.header.command_crc;
     Ok(is_intact.then_some(command))
 }

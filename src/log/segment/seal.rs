@@ -1,9 +1,9 @@
 //! Reads the table of contents of a segment.
 //!
-//! When a segment is full, the writer *seals* it: it appends a Seal record with one *row* for each entry, import,
-//! truncation and repair, and writes a trailer that points to the Seal record. So recovery and compaction learn the
-//! content of a segment without reading all of it. If the Seal record is damaged, a scan of the record headers yields
-//! the same rows.
+//! When a segment is full, the writer *seals* it. It appends a Seal record, with one *row* for each record that holds
+//! an entry or a body, or that truncates the log. It also writes a *trailer* in the last bytes of the file, which
+//! points to the Seal record. So recovery and compaction learn the content of a segment without reading all of it. If
+//! the Seal record is damaged, a *scan*, which walks through the headers of all records, yields the same rows.
 
 use std::collections::BTreeSet;
 
@@ -36,14 +36,18 @@ pub fn read_seal(segment: &Segment) -> Result<Option<Vec<SealRow>>, StorageError
     let Some(offset) = read_trailer(segment)? else { return Ok(None) };
     let seal = record_at(segment, offset)?.filter(|record| record.header.kind == RecordKind::Seal);
     let Some(seal) = seal else { return Ok(None) };
-    let Some(rows) = read_command(segment, &seal)? else { return Ok(None) };
-    Ok(rows.chunks(ROW_BYTES).map(|row| SealRow::decode(&segment.header, row)).collect())
+    // The rows are stored in the place where an entry has its command.
+    let Some(encoded_rows) = read_command(segment, &seal)? else { return Ok(None) };
+    // One invalid row makes the whole result `None`.
+    Ok(encoded_rows.chunks(ROW_BYTES).map(|row| SealRow::decode(&segment.header, row)).collect())
 }
 
 /// The offset of the Seal record according to the trailer; `None` if there is no valid trailer.
 pub fn read_trailer(segment: &Segment) -> Result<Option<u64>, StorageError> {
     let end = segment.header.bytes;
-    let bytes = segment.read_around(end - HEADER_BYTES as u64, end, &mut BTreeSet::new())?;
+    // Unreadable bytes read as zeros, which are no valid trailer. So their offsets are not needed.
+    let mut unreadable = BTreeSet::new();
+    let bytes = segment.read_or_zeros(end - HEADER_BYTES as u64, end, &mut unreadable)?;
     let Ok(trailer) = bytes.as_slice().try_into() else { return Ok(None) };
     Ok(segment.header.read_trailer(trailer).map(u64::from))
 }

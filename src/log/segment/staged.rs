@@ -1,7 +1,8 @@
 //! Encoded records that wait for the next write.
 //!
-//! The writer stages all records of a batch here, and then writes them with one vectored write. Heads, commands and
-//! small bodies are copied into one buffer, the *arena*. Large bodies are not copied, and become slices of their own.
+//! The writer collects, or *stages*, several records here, and then writes them with one vectored write. A record
+//! consists of a header with checksums, a command and a body. Headers, commands and small bodies are copied into one
+//! buffer, the *arena*. Large bodies are not copied: each becomes a slice of its own, between two slices of the arena.
 
 use std::io::IoSlice;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 use super::format::{LARGE_BODY_BYTES, Position, RecordHeader, SegmentHeader, encode_record};
 
-/// Capacity that the arena keeps between batches, in bytes.
+/// Capacity that the arena keeps between writes, in bytes.
 const ARENA_BYTES_KEPT: usize = 1 << 20;
 
 /// The bytes of consecutive records.
@@ -39,7 +40,7 @@ impl StagedRecords {
         slices
     }
 
-    /// Add a record, with the padding that its position requires.
+    /// Add a record. Zeros before and after the body put the body and the next record where `position` says.
     pub fn push(
         &mut self,
         segment: &SegmentHeader,
@@ -48,16 +49,18 @@ impl StagedRecords {
         command: &[u8],
         body: &Bytes,
     ) {
+        // This adds only the header and the checksums of the body.
         encode_record(segment, position.offset, record, body, &mut self.arena);
         self.arena.extend_from_slice(command);
-        self.pad(position.body_at() - position.command_at() - command.len() as u64);
+        let command_end = position.command_at() + command.len() as u64;
+        self.pad(position.body_at() - command_end);
 
         if position.body_bytes >= LARGE_BODY_BYTES {
             self.bodies.push((self.arena.len(), body.clone()))
         } else {
             self.arena.extend_from_slice(body)
         }
-        self.pad(position.end() - position.body_at() - position.body_bytes as u64);
+        self.pad(position.end() - position.body_end());
     }
 
     fn pad(&mut self, bytes: u64) {

@@ -15,8 +15,8 @@
 //! a temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
 //! removed.
 //!
-//! A snapshot is opened only after its whole file was verified, so it is read twice, the second time usually from the
-//! page cache.
+//! Before a caller gets the items of a snapshot, the whole file is verified. So the file is read twice, the second time
+//! usually from the page cache.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -32,9 +32,9 @@ use crate::space::{rename, retry_when_full};
 /// Largest item, in bytes.
 pub const ITEM_BYTES_MAX: usize = 8 << 20;
 const MAGIC: &[u8; 8] = b"keelsnap";
-/// In place of the length of an item, this marks the end.
+/// The first four bytes of the end. They are in the place where a further item would have its length.
 const END: u32 = u32::MAX;
-/// Bytes of the end, with that marker.
+/// Bytes of the end, including [`END`].
 const END_BYTES: u64 = 20;
 /// Bytes of the length and the checksum before an item.
 const ITEM_HEADER_BYTES: usize = 8;
@@ -110,17 +110,18 @@ pub fn received_name(last: EntryId) -> String {
     format!("received-{:020}.tmp", last.index)
 }
 
-/// Write a durable snapshot under a temporary name. If the disk is full, `release` is called to free space.
+/// Write a durable snapshot under a temporary name. If the disk is full, `make_room` is called, and returns whether it
+/// has freed space for another attempt.
 pub fn stage(
     disk: &Arc<dyn Disk>,
     temporary: String,
     last: EntryId,
     meta: &Bytes,
     items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
-    release: &dyn Fn() -> bool,
+    make_room: &dyn Fn() -> bool,
 ) -> Result<StagedSnapshot, StorageError> {
     let io = |operation, source| disk.io_error(operation, &temporary, source);
-    let file = retry_when_full(release, || disk.create(&temporary)).map_err(|e| io("create", e))?;
+    let file = retry_when_full(make_room, || disk.create(&temporary)).map_err(|e| io("create", e))?;
 
     // From here on, an error drops `staged`, and that removes the file, which may have filled the disk. After a crash,
     // the next start removes the file.
@@ -129,7 +130,7 @@ pub fn stage(
         StagedSnapshot { disk: disk.clone(), temporary: temporary.clone(), id, bytes: 0, is_published: false };
 
     let buffer = Vec::with_capacity(BUFFER_BYTES);
-    let mut output = SnapshotOutput { file: &*file, release, offset: 0, buffer, crc: 0 };
+    let mut output = SnapshotOutput { file: &*file, make_room, offset: 0, buffer, crc: 0 };
     write_contents(&mut output, last, meta, items, &|e| io("write", e))?;
     file.sync_data().map_err(|e| io("sync", e))?;
     staged.bytes = output.offset;
@@ -203,8 +204,8 @@ fn write_contents(
 /// A snapshot file that is being written, with a buffer.
 struct SnapshotOutput<'a> {
     file: &'a dyn DiskFile,
-    /// Frees space if the disk is full; see [`retry_when_full`].
-    release: &'a dyn Fn() -> bool,
+    /// Frees space if the disk is full, and returns whether it has freed any.
+    make_room: &'a dyn Fn() -> bool,
     /// Where the buffer belongs in the file.
     offset: u64,
     buffer: Vec<u8>,
@@ -229,37 +230,46 @@ impl SnapshotOutput<'_> {
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        retry_when_full(self.release, || self.file.write_at(self.offset, &mut [IoSlice::new(&self.buffer)]))?;
+        retry_when_full(self.make_room, || self.file.write_at(self.offset, &mut [IoSlice::new(&self.buffer)]))?;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
     }
 }
 
-/// The last entry of the newest valid snapshot.
-pub fn newest_snapshot(disk: &dyn Disk) -> Result<Option<EntryId>, StorageError> {
-    let (reader, _skipped) = open_newest(disk)?;
-    Ok(reader.map(|reader| reader.last))
+/// The result of the search for the newest valid snapshot.
+pub struct NewestSnapshot {
+    /// `None`: there is no valid snapshot.
+    pub reader: Option<SnapshotReader>,
+    /// If newer snapshots were skipped because they are damaged: the error of the newest one.
+    pub skipped_damage: Option<StorageError>,
 }
 
-/// The newest valid snapshot, and the first damage that was found in newer ones.
-pub fn open_newest(disk: &dyn Disk) -> Result<(Option<SnapshotReader>, Option<StorageError>), StorageError> {
+/// The last entry of the newest valid snapshot.
+pub fn newest_snapshot(disk: &dyn Disk) -> Result<Option<EntryId>, StorageError> {
+    let newest = open_newest(disk)?;
+    Ok(newest.reader.map(|reader| reader.last))
+}
+
+/// Open the newest valid snapshot.
+pub fn open_newest(disk: &dyn Disk) -> Result<NewestSnapshot, StorageError> {
+    // The names are sorted, and their indexes have a fixed width. So the last name is the newest snapshot.
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
-    let mut skipped = None;
+    let mut skipped_damage = None;
     for name in names.iter().rev().filter(|name| is_snapshot(name)) {
         match open_verified(disk, name) {
-            Ok(reader) => return Ok((Some(reader), skipped)),
+            Ok(reader) => return Ok(NewestSnapshot { reader: Some(reader), skipped_damage }),
             Err(error @ StorageError::Damaged { .. }) => {
                 tracing::warn!(%error, "skipped a damaged snapshot");
-                skipped.get_or_insert(error);
+                skipped_damage.get_or_insert(error);
             }
             Err(error) => return Err(error),
         }
     }
-    Ok((None, skipped))
+    Ok(NewestSnapshot { reader: None, skipped_damage })
 }
 
-/// The newest snapshot file, not verified, read without the page cache.
+/// Open the newest snapshot file, so that the caller can verify what is on the disk: all reads bypass the page cache.
 pub fn open_unverified(disk: &dyn Disk) -> Result<Option<SnapshotReader>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let Some(name) = names.iter().rfind(|name| is_snapshot(name)) else { return Ok(None) };
@@ -272,8 +282,8 @@ fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageE
     SnapshotReader::open(disk, name)
 }
 
-/// Streams the items of a snapshot file. The checksum of each item is verified, and that of the whole file before the
-/// end.
+/// Streams the items of a snapshot file, and verifies the checksum of each. After the last item, it also verifies the
+/// checksum of the whole file.
 pub struct SnapshotReader {
     /// The last entry that the snapshot covers.
     pub last: EntryId,
@@ -342,6 +352,7 @@ impl SnapshotReader {
             return Ok(Some(item));
         }
 
+        // The checksum of the file does not cover the end, so note it before the end is taken.
         let file_crc = self.input.crc;
         let end = self.input.take(END_BYTES as usize)?;
         let is_end_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..]);

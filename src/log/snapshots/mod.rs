@@ -1,13 +1,14 @@
 //! The Raft snapshots of a log: writing, receiving, opening and verifying them.
 //!
-//! A snapshot holds the state at one log index, so that the entries up to there can be purged. It holds no bodies:
-//! those stay in the segments. For example, a node writes a snapshot at entry 1000, and then purges its log up to 1000.
-//! Its next start loads the snapshot, and replays the entries from 1001 on. So a valid snapshot must always cover the
-//! purge point.
+//! In this file, "snapshot" always means a Raft snapshot. It holds the state at one log index, so that the entries up
+//! to there can be *purged*: removed from the Raft log. It holds no bodies: those stay in the segments. For example, a
+//! node writes a snapshot at entry 1000, and then purges its log up to 1000. Its next start loads the snapshot, and
+//! replays the entries from 1001 on. So a valid snapshot must always cover the *purge point*, the last purged entry.
 //!
-//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]). Only one
-//! snapshot is published at a time. The id of the newest one is kept under a separate lock, because Raft reads it while
-//! it applies entries.
+//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]). The *snapshot
+//! lock* is held while a snapshot is published or opened, and while the node writes one of its own, which takes long.
+//! Raft needs the id of the newest snapshot while it applies entries, and must not wait then. So that id is cached
+//! under a separate lock.
 
 pub mod file;
 
@@ -16,14 +17,15 @@ use super::disk::DiskFile;
 use super::entry::EntryId;
 use super::error::StorageError;
 use bytes::Bytes;
-use file::{SnapshotId, SnapshotReader, StagedSnapshot};
+use file::{NewestSnapshot, SnapshotId, SnapshotReader, StagedSnapshot};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 impl Log {
-    /// Write a Raft snapshot: `meta`, then the items, each at most 8 MiB of opaque bytes. The items are streamed to
-    /// one checksummed file, which is synced and renamed into place; then older snapshots are removed.
+    /// Write a snapshot of the state up to the entry `last`. `meta` is the caller's description of the snapshot, and
+    /// `items` are its content, in opaque pieces of at most 8 MiB. They are streamed to one checksummed file, which is
+    /// synced and renamed into place; then older snapshots are removed.
     pub fn write_snapshot(
         &self,
         last: EntryId,
@@ -35,8 +37,9 @@ impl Log {
         self.publish(staged)
     }
 
-    /// Like [`write_snapshot`](Self::write_snapshot), but without the rename: for a snapshot from another node, so that
-    /// a full disk is noticed before anything depends on the snapshot. The caller must stage only one at a time.
+    /// Like [`write_snapshot`](Self::write_snapshot), but does not publish the snapshot. A node stages a snapshot from
+    /// another node first, so that it notices a full disk before anything depends on the snapshot. The caller must
+    /// stage only one at a time.
     pub fn stage_snapshot(
         &self,
         last: EntryId,
@@ -52,6 +55,7 @@ impl Log {
         self.publish(staged)
     }
 
+    /// Write a snapshot to the file `temporary`. On a full disk, files of the log's reserve are deleted to make room.
     fn stage(
         &self,
         temporary: String,
@@ -67,7 +71,8 @@ impl Log {
         let id = staged.id().clone();
         let published = staged.publish();
 
-        // After an error, the id stays unknown, so that the next use reads the files.
+        // A failed publication may or may not have renamed the file. So clear the cached id before returning an error,
+        // which makes the next use read the files.
         let mut newest = self.runner.newest_snapshot.lock();
         let previous = newest.take();
         let bytes = published?;
@@ -107,41 +112,48 @@ impl Log {
         }
     }
 
-    /// Open the newest valid snapshot. Damaged ones are skipped; that is an error only if the log was purged beyond the
-    /// snapshot that was found.
+    /// Open the newest valid snapshot, and skip damaged ones. The damage is returned as an error if no valid snapshot
+    /// covers the purge point, because purged entries are then lost.
     pub fn open_snapshot(&self) -> Result<Option<SnapshotReader>, StorageError> {
         let _not_while_written = self.runner.snapshot_lock.lock();
         let opened = file::open_newest(&*self.shared.disk);
 
-        // Remember the id only if no newer snapshot was skipped as damaged.
+        // Cache the id only if no newer snapshot was skipped as damaged.
         *self.runner.newest_snapshot.lock() = match &opened {
-            Ok((Some(reader), None)) => Some(reader.id()),
+            Ok(NewestSnapshot { reader: Some(reader), skipped_damage: None }) => Some(reader.id()),
             _ => None,
         };
-        let (reader, skipped) = opened?;
+        let NewestSnapshot { reader, skipped_damage } = opened?;
         if let Some(reader) = &reader {
             self.shared.snapshot_bytes.store(reader.bytes(), Ordering::Relaxed);
         }
 
         let purged = self.shared.memory.lock().index.purged.map(|purged| purged.index);
         let covered = reader.as_ref().map(|reader| reader.last.index);
-        match skipped {
+        // `None`, for no snapshot or no purge, is lower than any index.
+        match skipped_damage {
             Some(damaged) if covered < purged => Err(damaged),
             _ => Ok(reader),
         }
     }
 
     /// The highest index up to which this directory holds everything: the last entry of the log or of the newest
-    /// snapshot. The snapshot may be ahead of the log if the process ended before it recorded the purge.
+    /// snapshot; 0 if there is neither. The snapshot may be ahead of the log if the process ended before it recorded
+    /// the purge. A snapshot that cannot be read does not count.
     pub fn highest_index(&self) -> u64 {
-        let snapshot_end = self.newest_snapshot().ok().flatten().map(|snapshot| snapshot.last.index);
+        let snapshot_end = match self.newest_snapshot() {
+            Ok(Some(snapshot)) => Some(snapshot.last.index),
+            Ok(None) | Err(_) => None,
+        };
         let log_end = self.state().last.map(|id| id.index);
         log_end.max(snapshot_end).unwrap_or(0)
     }
 
     /// An error if the newest snapshot does not cover the purge point, which means that a snapshot file is missing.
-    /// `newest` is the last entry of that snapshot. The caller must have read `purged` first: otherwise a new snapshot
-    /// and a purge between the two reads would look like a missing file.
+    /// `purged` is the purge point, and `newest` is the last entry of that snapshot.
+    ///
+    /// The caller must have read `purged` before `newest`. In the other order, a new snapshot and a purge between the
+    /// two reads would look like a missing file.
     pub fn check_coverage(&self, purged: Option<EntryId>, newest: Option<EntryId>) -> Result<(), StorageError> {
         let purged = purged.map(|purged| purged.index);
         if newest.map(|newest| newest.index) >= purged {
@@ -164,7 +176,7 @@ impl Log {
             Err(error) => Err(error),
         };
         if verified.is_err() {
-            // The next use must check the file again.
+            // Clear the cached id, so that the next use reads the files, and skips a damaged one.
             *self.runner.newest_snapshot.lock() = None;
         }
         verified

@@ -1,7 +1,10 @@
 //! Creates the files of new segments.
 //!
-//! Recovery needs the header and the State record of the newest segment. So a new segment is written and synced under
-//! another name, and only then renamed. A crash leaves either no new segment, or one that begins correctly.
+//! A segment begins with a header and a *State record*, which repeats the vote and the ends of the log. Recovery cannot
+//! do without these in the newest segment. So a new segment is written and synced under another name, and only then
+//! renamed. A crash leaves either no new segment, or one that begins correctly.
+//!
+//! Usually the file exists already, as a *spare*: the log keeps a few preallocated files as a reserve for a full disk.
 
 use std::io;
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use crate::segment::staged::StagedRecords;
 use crate::segment::{IndexBounds, Segment, segment_name};
 use crate::space::{allocate, rename};
 
-/// Create a segment, from a spare if there is one. Its State record contains `recorded`. Returns the segment and the
-/// offset of its next record.
+/// Create the segment with the number `sequence`, from the file named `spare` if one is given. Its State record
+/// contains `recorded`. Returns the segment and the offset of its next record.
 pub fn create_segment(
     disk: &dyn Disk,
     options: &Options,
@@ -60,7 +63,9 @@ fn stage_beginning(header: &SegmentHeader, recorded: &RecordedState) -> (StagedR
     let record = RecordHeader {
         kind: RecordKind::State,
         id: NO_ID,
+        // Nothing of the segment is synced yet.
         durable: 0,
+        // Each header counts the segment's control records so far, and a State record is the first of them.
         controls: 1,
         command_bytes: position.command_bytes,
         body_bytes: 0,
@@ -84,7 +89,8 @@ fn open_file(disk: &dyn Disk, spare: Option<String>, sequence: u32) -> io::Resul
     Ok((disk.create(&temporary)?, temporary))
 }
 
-/// The salt of a segment, derived from [`Options::seed`] with the finalizer of splitmix64.
+/// The *salt* of a segment: a random number in all its checksums, which makes old records in a reused file invalid. It
+/// is derived from [`Options::seed`] with the finalizer of splitmix64.
 fn salt(seed: u64, sequence: u32) -> u64 {
     let mut x = seed.wrapping_add((sequence as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,5 @@
-//! The writer: turns the queued jobs into records of the active segment, and makes them durable.
+//! The writer: turns the queued jobs into records, appends them to the newest, *active* segment, and makes them
+//! durable.
 //!
 //! A sync is slow, so the writer takes all queued jobs as one *batch*. For example, the entries 41 and 42 are queued,
 //! each with a callback. The writer
@@ -6,11 +7,16 @@
 //! 1. *stages* both records: it encodes them in memory,
 //! 2. *flushes* them to the file with one vectored write,
 //! 3. syncs the file,
-//! 4. enters their positions in the index, and calls the callbacks in order.
+//! 4. enters their positions in the log's index in memory, and calls the callbacks in order.
 //!
-//! Each record says how far the segment was synced when the record was written. By that, recovery tells corruption from
-//! a torn write. So the next batch proves that entries 41 and 42 were durable. If no batch follows, the writer appends
-//! a *mark* for that purpose: a small record that also holds the committed point.
+//! After a crash, recovery must know whether a damaged record was durable, or its write was only interrupted. So each
+//! record says how far the segment was synced when the record was written: the next batch *proves* that entries 41 and
+//! 42 were durable. If no batch follows, the writer appends a *mark* as the proof. That is a small record, which also
+//! names the last committed entry.
+//!
+//! When a segment is full, the writer *seals* it: it appends a Seal record, which is a table of contents, and writes a
+//! *trailer* at the end of the file, which points to that record. The next segment begins with a State record, which
+//! repeats the vote and the ends of the log.
 //!
 //! Invariants:
 //!
@@ -52,13 +58,15 @@ pub struct Writer {
     synced: u64,
     /// The written records prove that everything below this offset is durable.
     proven: u64,
-    /// The number of control records in the segment.
+    /// The number of *control records* in the segment: votes, truncations, purges, and State and Seal records. Each
+    /// record stores this count, so that recovery notices the loss of a control record.
     controls: u32,
-    /// The rows for the Seal record of the segment.
+    /// The table of contents so far, for the Seal record of the segment.
     rows: Vec<SealRow>,
-    /// The state after all staged and written records. The next segment begins with it.
+    /// The vote and the ends of the log after all staged and written records, for the next State record.
     recorded: RecordedState,
     staged: StagedRecords,
+    /// Writes zeros ahead of small batches, which makes their syncs faster.
     zeros: Zeros,
 }
 
@@ -79,11 +87,12 @@ impl Tail {
     }
 }
 
-/// What remains to be done for a job when its batch is durable.
+/// What remains to be done for a job when its batch is durable. A `serial` identifies the job, because a later job may
+/// have replaced the entry or the body with the same index.
 enum Completion {
     /// Enter the position of an entry in the index.
     Entry { index: u64, serial: u64, position: Position },
-    /// Enter the position of an imported body in the index.
+    /// Enter the position of an *import*, a body that is stored without its entry, in the index.
     Import { index: u64, serial: u64, position: Position },
     /// Call a callback.
     Done(Done),
@@ -119,7 +128,8 @@ impl Writer {
         }
     }
 
-    /// Do the queued work. False if there was none or the log has failed.
+    /// Do the next piece of work without waiting, for a writer that has no thread of its own. False if there was no
+    /// work, or the log has failed.
     pub fn pump(&mut self) -> bool {
         if self.shared.memory.lock().failed.is_some() {
             return false;
@@ -151,6 +161,7 @@ impl Writer {
 
     /// Write and sync a batch, and call its callbacks. False if it has failed, and the log with it.
     fn write_batch(&mut self, batch: Batch) -> bool {
+        // A deliberate bug that the tests must find: a vote is acknowledged without a sync, so a crash can lose it.
         let skips_sync = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
 
         let mut completions = Vec::with_capacity(batch.jobs.len());
@@ -174,7 +185,7 @@ impl Writer {
         true
     }
 
-    /// Make the staged records durable, together with a mark if the committed point has moved.
+    /// Make the staged records durable, together with a mark if the last committed entry has changed.
     fn finish_batch(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if committed != self.recorded.committed {
             self.put_mark(committed)?;
@@ -208,6 +219,7 @@ impl Writer {
                 Ok(None)
             }
             Job::Truncate { last } => {
+                // The table of contents lists only the id of a record. So the id names the last remaining entry too.
                 let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
                 self.put(RecordKind::Truncate, id, &encode_id(last), &Bytes::new())?;
                 self.recorded.last = last;
@@ -216,7 +228,7 @@ impl Writer {
             Job::Purge { upto } => {
                 self.put(RecordKind::Purge, NO_ID, &encode_id(Some(upto)), &Bytes::new())?;
                 self.recorded.purged = Some(upto);
-                // If the purge leaves no entry, the log continues after the purge point.
+                // If the purge leaves no entry, the log continues after `upto`.
                 if self.recorded.last.is_none_or(|last| last.index <= upto.index) {
                     self.recorded.last = Some(upto);
                 }
@@ -226,7 +238,8 @@ impl Writer {
         }
     }
 
-    /// Stage one record. If the segment is full, continue in the next one.
+    /// Stage one record. If the segment is full, continue in the next one. A record that is no entry has its data in
+    /// `command`.
     fn put(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
         if !self.fits(&self.next_position(command, body)) {
             self.roll_over()?;
@@ -286,6 +299,7 @@ impl Writer {
         if bytes > 0 {
             let from = self.end - bytes as u64;
             self.segment.file.write_at(from, &mut slices).map_err(|e| self.segment.io("write", e))?;
+            // These records carry the value of `synced` in their headers.
             self.proven = self.synced;
         }
         drop(slices);
@@ -298,6 +312,7 @@ impl Writer {
         if self.synced >= self.end {
             return Ok(());
         }
+        // A deliberate bug that the tests must find skips the sync, so a crash can lose acknowledged entries.
         if !bugs::is_enabled(Bug::AcknowledgeBeforeSync) {
             let _timer = self.shared.syncs.begin(SYNC_TIMING);
             self.segment.file.sync_data().map_err(|e| self.segment.io("sync", e))?;
@@ -312,8 +327,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Record how far the log is durable and committed, unless the records say so already. The mark is not synced,
-    /// because recovery does not depend on it: it only proves that earlier damage is corruption and not a torn write.
+    /// Write a mark, unless the records already say how far the log is durable and committed. The mark is not synced:
+    /// if a crash loses it, no acknowledged data is lost, only the proof that the last batch was durable.
     fn write_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if self.has_unproven_sync() || committed != self.recorded.committed {
             self.put_mark(committed)?;
@@ -341,8 +356,8 @@ impl Writer {
         self.stage(RecordKind::Seal, NO_ID, position, &encoded_rows, &Bytes::new());
         self.flush()?;
 
-        // Somebody may have deleted or truncated the file. Check now: the trailer restores the length of the file, and
-        // would hide a truncation.
+        // Somebody may have deleted, replaced or truncated the file; `loss` then says which. Check now, because writing
+        // the trailer restores the length of the file, and would hide a truncation. A failed check counts as no loss.
         let loss = self.segment.loss().unwrap_or_default();
 
         let trailer = self.segment.header.trailer(seal_offset);
@@ -352,9 +367,10 @@ impl Writer {
         self.sync()?;
 
         if let Some(loss) = loss {
-            // The descriptor stays open, because it may be the only way to the data.
+            // Keep the file open, because its descriptor may be the only way to the data.
             self.shared.memory.lock().lost_before_seal.insert(self.segment.header.sequence, loss);
         } else {
+            // Close the file. Readers open it again by its name.
             self.segment.release();
         }
         Ok(())
@@ -362,11 +378,13 @@ impl Writer {
 
     /// Create the next segment, and make it the active one.
     fn begin_next_segment(&mut self) -> Result<(), StorageError> {
-        let (spare, creating) = self.shared.take_spare();
+        // A spare is a preallocated file. If there is none, the guard keeps other threads from spending the disk's last
+        // free bytes on a new spare while this segment is allocated.
+        let (spare, allocation_guard) = self.shared.take_spare();
         let uses_spare = spare.is_some();
         let sequence = self.segment.header.sequence + 1;
         let (segment, end) = create_segment(&*self.shared.disk, &self.shared.options, spare, sequence, &self.recorded)?;
-        drop(creating);
+        drop(allocation_guard);
 
         let mut memory = self.shared.memory.lock();
         memory.active = sequence;
@@ -386,7 +404,7 @@ impl Writer {
         Ok(())
     }
 
-    /// After the sync: publish the positions of the records, then call the callbacks without the lock.
+    /// After the sync: enter the positions of the records in the index, then call the callbacks without the lock.
     fn complete(&mut self, completions: Vec<Completion>) {
         let mut memory = self.shared.memory.lock();
         let mut callbacks = Vec::new();
@@ -397,6 +415,7 @@ impl Writer {
                 Completion::Done(done) => callbacks.push(done),
             }
         }
+        // Entries stay in the cache at least until they are durable, so it may be over its limit.
         memory.cache.evict();
         memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
         memory.batch_segment = self.segment.header.sequence;
@@ -435,20 +454,20 @@ impl Writer {
     }
 }
 
-/// Note that an entry is durable at `position`. If the entry was truncated or replaced while it was queued, the written
-/// body is dead.
+/// Enter the position of a durable entry in the index. If the entry was truncated or replaced while it was queued, its
+/// body goes to the list of *dead* bodies instead, whose space is freed later.
 fn complete_entry(memory: &mut Memory, index: u64, serial: u64, position: Position) {
     let is_current = memory.cache.set_durable(index, serial);
     if is_current {
-        memory.index.entry_written(index, position);
+        memory.index.set_entry_position(index, position);
         memory.durable_next = memory.durable_next.max(index + 1);
     } else if position.body_bytes > 0 {
         memory.index.dead.push(position);
     }
 }
 
-/// Note that an import is durable at `position`. If a newer import of that index was queued meanwhile, the written body
-/// is dead.
+/// Enter the position of a durable import in the index. If a newer import of that index was queued meanwhile, the
+/// written body is dead instead.
 fn complete_import(memory: &mut Memory, index: u64, serial: u64, position: Position) {
     let is_current = memory.imports.get(&index).is_some_and(|queued| queued.serial == serial);
     if is_current {

@@ -1,10 +1,12 @@
 //! Writes zeros ahead of small records, which makes their syncs faster.
 //!
-//! The blocks of a segment are allocated, but not written. The first sync of such a block also writes the file system's
-//! metadata, usually through its journal. PostgreSQL fills whole segments with zeros for that reason; here that would
-//! write every large file twice. So the writer writes zeros only during a *run* of small batches, and in proportion to
-//! the run's length. For example, after 4 KiB of small batches it writes 16 KiB of zeros. One sync then updates the
-//! metadata of all those blocks, and the next batches only overwrite data.
+//! The blocks of a new segment are allocated, but not written. When such a block is written and synced for the first
+//! time, the file system must also write its own metadata, usually through its journal. PostgreSQL avoids that by
+//! filling whole segments with zeros in advance; here that would write the blocks of every large file twice.
+//!
+//! So the writer writes zeros only during a *run* of small batches, where a *batch* is the records of one sync. The
+//! longer the run, the more zeros. For example, after 4 KiB of small batches it writes 16 KiB of zeros. One sync then
+//! updates the metadata of all those blocks, and the next batches only overwrite data.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -38,7 +40,8 @@ impl Zeros {
         let batch_bytes = batch.end - batch.start;
         self.run_bytes = if batch_bytes <= SMALL_BATCH_BYTES { self.run_bytes + batch_bytes } else { 0 };
         let ahead_bytes = (AHEAD_FACTOR * self.run_bytes).min(AHEAD_BYTES_MAX);
-        if batch.end <= self.end || ahead_bytes < AHEAD_BYTES_MIN {
+        let has_zeros_left = batch.end <= self.end;
+        if has_zeros_left || ahead_bytes < AHEAD_BYTES_MIN {
             return Ok(());
         }
 
@@ -47,8 +50,8 @@ impl Zeros {
         let blocks = ahead_bytes.min(rest_of_segment) / BLOCK_BYTES as u64;
         self.end = from + blocks * BLOCK_BYTES as u64;
 
-        // One block at a time: a large write gets one large folio in the page cache, which each sync would have to
-        // search.
+        // Write one block at a time. For one large write, Linux would create one large folio (a group of pages) in the
+        // page cache, and each later sync would have to search all of that folio for the few changed blocks.
         for at in (from..self.end).step_by(BLOCK_BYTES) {
             segment.file.write_at(at, &mut [IoSlice::new(&[0; BLOCK_BYTES])]).map_err(|e| segment.io("write", e))?;
         }

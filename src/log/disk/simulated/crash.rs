@@ -13,19 +13,20 @@ use super::state::{BLOCK_BYTES, Change, DiskState, Inode, apply_name, sectors};
 pub enum Survival {
     Nothing,
     Everything,
-    /// This many written bytes in the order of the calls, and all changes of names and lengths before them.
+    /// The changes survive in the order of the calls, until this many written bytes have survived. Changes of names and
+    /// lengths count as no bytes.
     Prefix(u64),
     /// A random subset of the changes and of the sectors of writes, drawn with this seed.
     Random(u64),
-    /// Those pieces whose bit is set, in the order of the calls.
-    /// [`unsynced_pieces`](super::SimulatedDisk::unsynced_pieces) counts the pieces; the 65th has the same bit as the
-    /// first, and so on.
+    /// A bit mask: the pieces are numbered in the order of the calls, and piece `n` survives if bit `n % 64` is set.
+    /// [`unsynced_pieces`](super::SimulatedDisk::unsynced_pieces) counts the pieces.
     Subset(u64),
 }
 
 impl DiskState {
     /// The disk that the next process finds: the durable state, and those unsynced changes that `survival` selects.
     pub fn after_crash(&self, survival: Survival) -> DiskState {
+        // Begin with what is durable: the names in `next`, and the durable content of each file in `inodes`.
         let names = self.durable_names.clone();
         let mut next = DiskState { names, capacity: self.capacity, fired: self.fired, ..DiskState::default() };
         let mut inodes = self.inodes.clone();
@@ -35,7 +36,8 @@ impl DiskState {
             Survival::Prefix(bytes) => next.keep_prefix(&mut inodes, &self.unsynced, bytes),
             Survival::Random(seed) => {
                 let mut random = Random::new(seed);
-                // The probability that a piece survives. It is drawn once per crash, so that all or nothing is common.
+                // The probability that a piece survives, in sixteenths. It is drawn once per crash: with one fixed
+                // probability, crashes in which all or nothing survives would be rare.
                 let sixteenths = [0, 2, 8, 14, 16][random.below(5) as usize];
                 next.keep_pieces(&mut inodes, &self.unsynced, |_piece| random.below(16) < sixteenths);
             }
@@ -81,13 +83,15 @@ impl DiskState {
         }
     }
 
-    /// Take over the inodes that still have a name. The next process sees exactly their durable content.
+    /// Complete the disk after a crash: add those of `inodes` that still have a name. The next process sees exactly
+    /// their durable content.
     fn show_durable(&mut self, inodes: BTreeMap<u64, Inode>) {
         self.durable_names = self.names.clone();
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         for (number, mut inode) in inodes.into_iter().filter(|(number, _)| named.contains(number)) {
             inode.now = inode.durable.clone();
-            // A hole stays a hole, unless the crash has brought its data back.
+            // An allocated block stays allocated. A block in a punched hole is allocated again if the crash has undone
+            // the hole, and so has brought data back.
             let mut allocated = BTreeSet::new();
             for (block, bytes) in (0..).zip(inode.now.chunks(BLOCK_BYTES as usize)) {
                 if inode.blocks.contains(&block) || bytes.iter().any(|byte| *byte != 0) {

@@ -4,9 +4,9 @@
 //! during the fifth change ([`SimulatedDisk::halt_after`]), and opens the log again on the result of
 //! [`SimulatedDisk::crash`]. All acknowledged entries must still be there.
 //!
-//! It is deterministic: what survives a crash follows from a seed that the caller gives. Clones are the same disk. A
-//! crash returns a new disk with what survived and switches the old one off, so that threads of the dead process cannot
-//! write to the new one.
+//! The disk is deterministic: what survives a crash follows from a [`Survival`] that the caller gives. A crash returns
+//! a new disk with what survived, and switches the old disk *off*: its reads and writes fail from then on. So threads
+//! of the crashed process that still run cannot change what the next process finds.
 //!
 //! Deliberately absent: time. Whoever simulates the clock also simulates slow disks.
 
@@ -41,14 +41,16 @@ impl SimulatedDisk {
         SimulatedDisk::default()
     }
 
-    /// The power fails. Returns a new disk with everything that was synced and some of the rest. This one is off.
+    /// Simulate a power failure. Returns a new disk with everything that was synced, and what `survival` selects of the
+    /// rest. This disk is switched off.
     pub fn crash(&self, survival: Survival) -> SimulatedDisk {
         let mut state = self.state.lock();
         state.off = true;
         SimulatedDisk { state: Arc::new(Mutex::new(state.after_crash(survival))) }
     }
 
-    /// Only the process dies. Returns a new disk with everything that was written, synced or not. This one is off.
+    /// Simulate the death of the process alone. Returns a new disk with everything that was written, synced or not.
+    /// This disk is switched off.
     pub fn kill(&self) -> SimulatedDisk {
         let mut state = self.state.lock();
         let next = state.next_process();
@@ -61,7 +63,7 @@ impl SimulatedDisk {
         SimulatedDisk { state: Arc::new(Mutex::new(self.state.lock().next_process())) }
     }
 
-    /// After `operations` more changes, the power fails during the next one.
+    /// After `operations` more changes or syncs, the power fails during the next one.
     pub fn halt_after(&self, operations: u64) {
         self.state.lock().operations_left = Some(operations);
     }
@@ -82,9 +84,11 @@ impl SimulatedDisk {
         self.state.lock().failing_sync = Some(PlannedError { after: syncs, errno });
     }
 
-    /// Limit the allocated bytes; beyond the limit, calls fail with ENOSPC. As strict as XFS: a new name needs a free
-    /// block, because the directory may grow, and so does a hole. Allocating a range needs free space for all of it,
-    /// even if the file has its blocks already.
+    /// Limit the allocated bytes; beyond the limit, calls fail with ENOSPC. `None` removes the limit.
+    ///
+    /// The disk is as strict as XFS. A new name needs a free block, because the directory may grow. Punching a hole
+    /// needs a free block too. Allocating a range needs free space for all of it, even if the file has its blocks
+    /// already.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.lock().capacity = bytes;
     }
@@ -93,6 +97,7 @@ impl SimulatedDisk {
     pub fn flip_bit(&self, name: &str, offset: u64, bit: u8) -> bool {
         self.with_inode(name, |inode| {
             let mut is_flipped = false;
+            // `now` is the content that the process reads.
             for content in [&mut inode.now, &mut inode.durable] {
                 if let Some(byte) = content.get_mut(offset as usize) {
                     *byte ^= 1 << (bit % 8);

@@ -5,6 +5,8 @@
 //! crash starts from the durable state, and applies any part of the unsynced changes.
 //!
 //! The faults that a test requests take effect here too: a full disk, a failed write or sync, and a power failure.
+//!
+//! A test may open the log on the disk several times, with a crash or a kill in between. Each such use is a *process*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,16 +30,16 @@ pub struct Counters {
     pub bytes_read: u64,
 }
 
-/// Requested faults that have taken effect, for all processes on this disk.
+/// How often the requested faults have taken effect, for all processes on this disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fired {
     pub failed_writes: u64,
     pub failed_syncs: u64,
     /// Calls that failed with ENOSPC.
     pub full: u64,
-    /// Reports of the free space of a disk with a capacity.
+    /// Calls that asked for the free space while the disk had a limited capacity.
     pub free_space_reports: u64,
-    /// Power failures during a change.
+    /// Power failures during a change or a sync.
     pub halts: u64,
 }
 
@@ -72,11 +74,13 @@ pub enum Change {
         offset: u64,
         bytes: u64,
     },
+    /// Give a new file its name.
     Link {
         name: String,
         inode: u64,
     },
-    /// A rename names the inode, so that a crash which loses earlier changes never gives the new name to another file.
+    /// A crash may keep a rename but lose earlier changes, so that `from` is another file by then. `inode` makes sure
+    /// that the new name still goes to the right file.
     Rename {
         from: String,
         to: String,
@@ -126,7 +130,7 @@ impl Change {
         }
     }
 
-    /// Number of parts that survive a crash independently.
+    /// The number of parts of this change that a crash keeps or loses independently: one for each sector of a write.
     pub fn pieces(&self) -> u32 {
         match self {
             Change::Write { offset, bytes, .. } => sectors(*offset, bytes).len() as u32,
@@ -183,7 +187,7 @@ impl Inode {
     }
 
     /// Call this before the range is written. Unreadable blocks that the write covers completely become readable. An
-    /// error if it covers an unreadable block only in part.
+    /// error if it covers an unreadable block only in part, because Linux would have to read the rest of that block.
     pub fn prepare_overwrite(&mut self, offset: u64, bytes: u64) -> io::Result<()> {
         let complete = complete_blocks(offset, bytes);
         for block in blocks(offset, bytes).filter(|block| !complete.contains(block)) {
@@ -259,7 +263,8 @@ impl DiskState {
         }
     }
 
-    /// Count one operation. Returns whether the power fails during it; an error if the disk is off already.
+    /// Count one change or sync. Returns whether the planned power failure happens during it; an error if the disk is
+    /// off already.
     fn count_operation(&mut self) -> io::Result<bool> {
         if self.off {
             return Err(switched_off());
@@ -329,7 +334,7 @@ impl DiskState {
         Ok(())
     }
 
-    /// ENOSPC if the name is new and no block is free for it.
+    /// ENOSPC if the name is new and the disk has no free block, which a real directory may need to grow.
     pub fn check_name(&mut self, name: &str) -> io::Result<()> {
         if !self.names.contains_key(name) && self.free_bytes() < BLOCK_BYTES { Err(self.no_space()) } else { Ok(()) }
     }
@@ -340,7 +345,7 @@ impl DiskState {
         io::Error::from_raw_os_error(libc::ENOSPC)
     }
 
-    /// The planned error of a write, if it is due.
+    /// Count one write towards `failing_write`, and return the planned error if this write is the one to fail.
     pub fn check_write(&mut self) -> io::Result<()> {
         let result = count_down(&mut self.failing_write);
         if result.is_err() {
@@ -349,7 +354,7 @@ impl DiskState {
         result
     }
 
-    /// The planned error of a sync, if it is due.
+    /// Count one sync towards `failing_sync`, and return the planned error if this sync is the one to fail.
     fn check_sync(&mut self) -> io::Result<()> {
         let result = count_down(&mut self.failing_sync);
         if result.is_err() {
@@ -362,7 +367,8 @@ impl DiskState {
     pub fn sync(&mut self, inode: u64) -> io::Result<()> {
         self.begin_sync()?;
 
-        // As on Linux, a failed sync forgets the changes too, so that no later sync makes them durable.
+        // The changes leave `unsynced` before the sync can fail. As on Linux, a failed sync thus forgets them, and no
+        // later sync makes them durable.
         let unsynced = std::mem::take(&mut self.unsynced);
         let (of_file, others): (Vec<_>, Vec<_>) =
             unsynced.into_iter().partition(|change| change.inode() == Some(inode));
