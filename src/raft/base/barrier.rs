@@ -5,8 +5,8 @@
 //! holder whose changes may still be in flight.
 //!
 //! Each attempt of a command carries the newest cluster time that its client has heard of. The leader does not propose
-//! the command if that time is too long ago, or before the last barrier. The response has a newer time, and a client
-//! whose caller still waits sends the command again.
+//! the command if that time is too long ago, or before the last barrier. The leader's response then contains a newer
+//! time. If the program that made the call is still waiting, the client sends the command again with that time.
 
 use keelfs_base::timing::COMMAND_AGE_NS_MAX;
 use keelfs_fs::{ClusterTime, Command};
@@ -24,7 +24,8 @@ struct LastBarrier {
 }
 
 impl Barrier {
-    /// Call this for each command that the leader stamps, with the stamp's time. Some commands set a barrier.
+    /// Call this for each command that the leader stamps, with the stamp's time. Two commands set a barrier:
+    /// `EndSession`, which takes the locks of an expired session, and `Barrier`, by which a client asks for one.
     pub fn note(&self, term: u64, command: &Command, time: ClusterTime) {
         if matches!(command, Command::EndSession { .. } | Command::Barrier) {
             let mut last = self.0.lock();
@@ -32,11 +33,12 @@ impl Barrier {
         }
     }
 
-    /// Whether the leader of `term` may propose an attempt that carries the time `heard`. `applied` is the time of the
-    /// leader's state, which has all entries of earlier terms.
+    /// Whether the leader of `term` may propose an attempt whose client has heard of the cluster time `heard`.
+    /// `applied` is the cluster time of the leader's state, which must contain all entries of earlier terms.
     pub fn admits(&self, term: u64, applied: ClusterTime, heard: ClusterTime) -> bool {
         let mut last = self.0.lock();
-        // Any entry of an earlier term may have been a barrier. So a new term begins with a barrier after all of them.
+        // This node does not know which barriers earlier leaders have set. So the first call in a term sets a barrier
+        // at `applied`, which is not earlier than any of theirs.
         last.take_if(|barrier| barrier.term < term);
         let barrier = last.get_or_insert(LastBarrier { term, time: applied });
 

@@ -3,6 +3,10 @@
 //! By default, all tasks of a node share one thread, which also sends the heartbeats. If that thread waited for the
 //! disk, the followers could start an election. So slow work goes through [`blocking`], [`in_background`] or
 //! [`compute`].
+//!
+//! Simulations run on tokio's `CurrentThread` runtime, which real nodes never use. There, all three functions run the
+//! work at once on the calling thread: a simulated disk does not wait, and only the seed of the simulation may
+//! determine the order of events.
 
 use super::errors::storage_error;
 use keelfs_log::{Done, StorageError};
@@ -15,7 +19,8 @@ use tokio::sync::oneshot;
 /// The niceness of background work. On a busy machine it gets about a tenth of a processor.
 const BACKGROUND_NICE: i32 = 10;
 
-/// Wrap an error of the disk or of a format in an IO error, which openraft expects. If openraft gets it, the node ends.
+/// Wrap an error of the disk or of decoding in an IO error, the type that openraft expects from our storage. Returning
+/// such an error to openraft ends the node.
 pub fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
@@ -31,8 +36,7 @@ pub fn is_full(error: &io::Error) -> bool {
     storage_error(error).is_some_and(StorageError::is_full)
 }
 
-/// Run a call that may wait for the disk. On a runtime with one thread it runs at once, on that thread: such a runtime
-/// is a simulation. Its disk does not wait, and only its seed may determine the order of events.
+/// Run a call that may wait for the disk, on one of tokio's threads for blocking work.
 pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
@@ -40,8 +44,8 @@ pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + 
     }
 }
 
-/// As [`blocking`] at low priority, for long work that no request waits for. It runs on a thread of its own, whose IO
-/// priority follows from its niceness.
+/// Like [`blocking`], but at low priority, for long work that no request waits for. The call gets a new thread with a
+/// higher niceness, from which Linux also derives a lower IO priority.
 pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return call();
@@ -52,10 +56,9 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
     let handed_over = call.clone();
     let thread = std::thread::Builder::new().name("background".into()).spawn(move || {
         let Some(call) = handed_over.lock().take() else { return };
-        // On Linux this sets the priority of the calling thread only. If it fails, other threads are slowed down for a
-        // while.
+        // On Linux this sets the priority of the calling thread only. If it fails, the work runs at normal priority.
         let _ = rustix::process::setpriority_process(None, BACKGROUND_NICE);
-        // The caller may have been cancelled.
+        // Sending fails if the caller was cancelled, and then nobody needs the result.
         let _ = done.send(call());
     });
     let taken_back = if thread.is_err() { call.lock().take() } else { None };
@@ -66,11 +69,12 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
 }
 
 /// Run a computation that may take long, on this thread. Meanwhile another thread takes over the other tasks, so that
-/// heartbeats are sent and answered. Futures of the same task wait.
+/// heartbeats are sent and answered. Only the caller's own task waits, including other branches of its `select!`.
 pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
         _ => {
+            // Tell the detector of stalls that this thread no longer runs the node's tasks.
             keelfs_base::telemetry::stalls::set_runs_tasks(false);
             tokio::task::block_in_place(call)
         }
@@ -81,7 +85,7 @@ pub fn compute<T>(call: impl FnOnce() -> T) -> T {
 /// when the change is durable.
 pub fn durable(change: impl FnOnce(Done)) -> impl Future<Output = io::Result<()>> {
     let (sender, durable) = oneshot::channel();
-    // The caller may have been cancelled.
+    // Sending fails if the caller was cancelled, and then nobody needs the result.
     change(Box::new(move |result| drop(sender.send(result))));
     async {
         match durable.await {

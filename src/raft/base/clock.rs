@@ -1,17 +1,22 @@
 //! Cluster time: a monotonic clock in nanoseconds that only leaders advance. (LogCabin calls it ClusterClock.)
 //!
 //! A leader stamps each entry with the time of the last entry that it has stamped or applied, plus the time that has
-//! passed on its own monotonic clock since then. Cluster time stands still while there is no leader. A new leader
-//! continues from the last entry that it has applied. After a longer time without a leader, it first adds the time that
-//! a majority of the clocks confirms (`members::downtime`). So cluster time may fall behind real time, but is never
-//! ahead of it by more than the drift between two clocks: files expire late, never early. The state machine also never
-//! lets the time fall, because entries may enter the log in another order than they were stamped.
+//! passed on its own monotonic clock since then.
+//!
+//! Cluster time stands still while there is no leader, and a new leader continues from the last entry that it has
+//! applied. If there was no leader for longer than a failover takes, the new leader first asks the voters how much time
+//! has passed, and adds what a majority confirms (`members::downtime`). So cluster time may fall behind real time, but
+//! is never ahead of it by more than the drift between two clocks: files expire late, never early.
+//!
+//! Two entries may enter the log in another order than they were stamped. Cluster time is monotonic nevertheless,
+//! because the state machine never lets its time fall.
 //!
 //! If a leader loses its majority and later regains it, cluster time has advanced although no client could send
 //! anything. Code that measures the silence of clients must take this into account (`node::expiry`).
 //!
-//! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). A
-//! leader that is continued counts that time. If another leader was elected meanwhile, its stamps are never committed.
+//! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). So a
+//! leader that resumes after SIGSTOP adds the pause to the cluster time. If another leader was elected meanwhile, the
+//! entries of the old leader are never committed.
 
 use keelfs_fs::{ClusterTime, Timestamp};
 use parking_lot::Mutex;
@@ -20,53 +25,54 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// The clock of one node.
 #[derive(Default)]
 pub struct Clock {
-    /// `None`: this node has not led since the process started.
-    leading: Mutex<Option<TermTime>>,
+    /// The last reading of the clock. `None`: this node has not led since the process started.
+    last_reading: Mutex<Option<Reading>>,
 }
 
-/// A reading of the clock: in `term`, which this node leads, the cluster time was `then` at the instant `at`.
+/// A reading of the clock: in `term`, which this node leads, the cluster time was `time` at the instant `at`.
 #[derive(Clone, Copy)]
-struct TermTime {
+struct Reading {
     term: u64,
-    then: ClusterTime,
+    time: ClusterTime,
     at: Instant,
 }
 
 impl Clock {
     /// Set the cluster time at `now`, before the first stamp of `term`.
     pub fn begin(&self, term: u64, time: ClusterTime, now: Instant) {
-        *self.leading.lock() = Some(TermTime { term, then: time, at: now });
+        *self.last_reading.lock() = Some(Reading { term, time, at: now });
     }
 
     /// Whether the clock has a time for `term` already.
     pub fn has_begun(&self, term: u64) -> bool {
-        self.leading.lock().is_some_and(|leading| leading.term == term)
+        self.last_reading.lock().is_some_and(|last| last.term == term)
     }
 
     /// The stamp of a proposal in `term`, at `now`. `applied` is the cluster time of the last entry applied here.
     /// Stamps never fall within a term.
     pub fn stamp(&self, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
-        let mut leading = self.leading.lock();
-        let time = reading(*leading, term, applied, now);
-        // Two callers may arrive in another order than they read the clock. No time is counted twice.
-        let in_this_term = leading.filter(|leading| leading.term == term);
-        let at = in_this_term.map_or(now, |leading| leading.at.max(now));
-        *leading = Some(TermTime { term, then: time, at });
+        let mut last_reading = self.last_reading.lock();
+        let time = time_at(*last_reading, term, applied, now);
+        // Another caller may have got the lock first, although its `now` was later. If `at` then moved back, the next
+        // stamp would count the time between the two instants again.
+        let in_this_term = last_reading.filter(|last| last.term == term);
+        let at = in_this_term.map_or(now, |last| last.at.max(now));
+        *last_reading = Some(Reading { term, time, at });
         time
     }
 
     /// The time that [`Clock::stamp`] would return, without advancing the clock.
     pub fn peek(&self, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
-        reading(*self.leading.lock(), term, applied, now)
+        time_at(*self.last_reading.lock(), term, applied, now)
     }
 }
 
 /// The cluster time at `now`: the last reading of this term plus the time since then, but at least `applied`.
-fn reading(leading: Option<TermTime>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
-    match leading {
-        Some(leading) if leading.term == term => {
-            let elapsed = now.saturating_duration_since(leading.at).as_nanos() as u64;
-            ClusterTime(leading.then.0.saturating_add(elapsed)).max(applied)
+fn time_at(last_reading: Option<Reading>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
+    match last_reading {
+        Some(last) if last.term == term => {
+            let elapsed = now.saturating_duration_since(last.at).as_nanos() as u64;
+            ClusterTime(last.time.0.saturating_add(elapsed)).max(applied)
         }
         _ => applied,
     }
@@ -78,8 +84,8 @@ pub fn wall() -> Timestamp {
     Timestamp { seconds: since.as_secs() as i64, nanos: since.subsec_nanos() }
 }
 
-/// A wall-clock time as a cluster time. Only for the deliberate bug
-/// [`WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry).
+/// A wall-clock time as a cluster time. Only for [`WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry), a
+/// deliberate bug that the tests must find: the leader stamps entries with its wall clock, which may jump.
 pub fn from_wall(wall: Timestamp) -> ClusterTime {
     ClusterTime((wall.seconds as u64).saturating_mul(1_000_000_000).saturating_add(wall.nanos.into()))
 }

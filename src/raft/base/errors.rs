@@ -1,7 +1,8 @@
-//! Why a request had no result, and why a replica has failed.
+//! The failure that ends a replica, and calls that are interrupted because the replica stops.
 //!
-//! openraft passes errors on as text, but the message for the operator and the exit code depend on the error itself. So
-//! each storage error is reported to [`FirstFailure`] before openraft gets it. Only the first report counts.
+//! When the disk fails, the node's last message and its exit code depend on the kind of the error. But openraft passes
+//! errors on only as text. So each storage error is recorded in [`FirstFailure`] before openraft gets it. Only the
+//! first failure is kept.
 
 use keelfs_log::StorageError;
 use std::fmt;
@@ -25,7 +26,7 @@ pub enum ReplicaFailure {
 }
 
 impl ReplicaFailure {
-    /// Convert the failure to an error. A storage error keeps its type, so that callers can find it in the chain.
+    /// Convert the failure to an error. A storage error keeps its type, so that callers can downcast to it.
     pub fn into_error(self) -> anyhow::Error {
         match self {
             ReplicaFailure::Storage(error) => error.duplicate().into(),
@@ -53,7 +54,7 @@ impl FirstFailure {
         let _ = self.0.set(failure);
     }
 
-    /// Report the result if it is a storage error, and pass it on.
+    /// If `result` is a storage error, record it as a failure. Returns `result` unchanged.
     pub fn report_storage_error<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if let Some(error) = result.as_ref().err().and_then(storage_error) {
             self.report(ReplicaFailure::Storage(Arc::new(error.duplicate())));
@@ -70,8 +71,8 @@ impl FirstFailure {
     }
 }
 
-/// Await a call of openraft. `None`: the replica has stopped first. The call is then dropped, because openraft logs an
-/// error for each call that it can no longer answer.
+/// Await a call of openraft, unless the replica stops first. In that case the result is `None`, and the call is
+/// dropped: openraft would log an error for each call that still waits when openraft ends.
 pub async fn unless_stopped<T>(stop: &CancellationToken, call: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;

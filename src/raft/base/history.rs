@@ -1,14 +1,19 @@
-//! The latest events, for watchers such as `keelfs watch`.
+//! The latest events, for watchers such as `keelfs watch`. An *event* says that an entry has changed a file: for
+//! example, that it has created, written or renamed the file.
 //!
 //! A watcher asks for the events below a path, after some entry. For example, it asks for `/a` after entry 41, and gets
 //! the events of the entries 42 to 50. It then asks again after entry 50. If there are no events yet, the request
 //! waits.
 //!
-//! So a node keeps nothing for a watcher but its request in progress. All nodes compute the same events, so a watcher
-//! may continue at any of them, and a slow one delays nobody.
+//! So the watcher remembers its own position, and a node keeps nothing for it but the request in progress. All nodes
+//! compute the same events, so a watcher may continue at any node, and a slow watcher delays nobody.
 //!
-//! The history is only in memory, and its oldest events are dropped. A start fills it again from the newest snapshot
-//! on.
+//! A mount watches too, to pass events on to inotify. But the mount's kernel has already raised the events of the
+//! changes that were made through that mount. So each event is stored with the session that knows it already, and a
+//! watcher can leave out the events of its own session.
+//!
+//! The history is only in memory, and its oldest events are dropped. A starting node fills it again while it replays
+//! the entries after its newest Raft snapshot.
 
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::HISTORY_BYTES_MAX;
@@ -21,37 +26,43 @@ use std::time::Instant;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 
-/// An answer ends with the entry that reaches this size, in bytes, or this number of examined events.
+/// An answer is full when its events have so many bytes. The events of the current entry are still added.
 const ANSWER_BYTES: usize = 256 << 10;
+/// An answer is also full when so many events were examined for it, even if none of them concerned the watcher.
 const EXAMINED_MAX: usize = 10_000;
+/// Stands for "no session". No client has this id.
+const NO_SESSION: SessionId = SessionId(0);
 
 /// The latest events of this node, and the requests that wait for more.
 pub struct History(Mutex<KeptEvents>);
 
 struct KeptEvents {
-    /// Oldest first. Each event comes with the session whose own kernel has raised it already, or with session 0.
+    /// Oldest first. Each event comes with the session whose kernel has raised it already, or with [`NO_SESSION`].
     events: VecDeque<(SessionId, Event)>,
+    /// The total size of `events`.
     bytes: usize,
     /// The events of all entries in `oldest + 1..=through` are here.
     oldest: LogIndex,
     through: LogIndex,
-    /// The waiting requests by watched path, so that an event wakes only those that it concerns. A woken request
-    /// receives the index before that event: no entry up to this index concerns the request.
+    /// One channel for each path on which requests wait, so that an event wakes only the requests that it concerns. To
+    /// wake them, the index before the event's entry is sent, and the channel is closed.
     waiting: BTreeMap<Vec<u8>, watch::Sender<u64>>,
 }
 
-/// A request that waits. When the last request for a path is dropped, the path is removed from the waiting ones.
+/// A request in progress. When the last request for a path is dropped, the path is removed from
+/// [`KeptEvents::waiting`].
 struct Waiter<'a> {
     history: &'a History,
     /// The watched path.
     top: &'a [u8],
-    /// `None` until the request waits for the first time.
-    woken: Option<watch::Receiver<u64>>,
+    /// The receiving end of the path's channel. `None` until the request waits for the first time.
+    wakeup: Option<watch::Receiver<u64>>,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.woken = None;
+        // Drop this request's receiver first. The channel then counts as closed if no other request uses it.
+        self.wakeup = None;
         let waiting = &mut self.history.0.lock().waiting;
         if waiting.get(self.top).is_some_and(watch::Sender::is_closed) {
             waiting.remove(self.top);
@@ -82,16 +93,19 @@ impl History {
         }
     }
 
-    /// Forget all events, because a snapshot has replaced the state. This wakes all waiting requests.
+    /// Forget all events, because a Raft snapshot has replaced the state. This closes all channels, and so wakes all
+    /// waiting requests.
     pub fn restart(&self, applied: LogIndex) {
         let mut kept = self.0.lock();
+        // A deliberate bug that the tests must find: watchers are not told that events are missing.
         let oldest = if bugs::is_enabled(Bug::HistoryWithGap) { kept.oldest } else { applied };
         *kept = KeptEvents { oldest, ..KeptEvents::empty_after(applied) };
     }
 
-    /// The events at or below the path `top` after the entry `after`, except those that the kernel of the session
-    /// `except` has raised itself. If there are none, waits for some until `until`. Fails if events after `after` are
-    /// gone.
+    /// The events at or below the path `top` after the entry `after`. If there are none, waits for some until `until`.
+    /// Fails if the history no longer reaches back to `after`.
+    ///
+    /// The events that the kernel of the session `except` has raised itself are left out. With session 0, none are.
     pub async fn wait(
         &self,
         top: &[u8],
@@ -99,27 +113,29 @@ impl History {
         except: SessionId,
         until: Instant,
     ) -> Result<Events, Gap> {
-        let mut waiter = Waiter { history: self, top, woken: None };
+        let mut waiter = Waiter { history: self, top, wakeup: None };
         loop {
-            let woken = {
+            let subscription = {
                 let mut kept = self.0.lock();
-                // After a wait, skip the entries that have not woken this request. Their events do not concern it, so
-                // it does not matter if they are gone by now.
-                if let Some(woken) = &waiter.woken {
-                    let was_woken = woken.has_changed().is_err();
-                    let irrelevant_through = if was_woken { LogIndex(*woken.borrow()) } else { kept.through };
+                // During a wait, events of other paths may have filled the history, and pushed out the entry `after`.
+                // That must not fail this request. So skip the entries that are known not to concern it: those before
+                // the event that has woken it, or all entries if the wait has timed out.
+                if let Some(wakeup) = &waiter.wakeup {
+                    let was_woken = wakeup.has_changed().is_err();
+                    let irrelevant_through = if was_woken { LogIndex(*wakeup.borrow()) } else { kept.through };
                     after = after.max(irrelevant_through);
                 }
 
                 let found = kept.read(top, after, except)?;
-                let is_partial = found.through < kept.through;
-                if !found.events.is_empty() || is_partial || Instant::now() >= until {
+                let is_answer_full = found.through < kept.through;
+                if !found.events.is_empty() || is_answer_full || Instant::now() >= until {
                     return Ok(found);
                 }
                 after = found.through;
                 kept.waiting.entry(top.to_vec()).or_default().subscribe()
             };
-            let _ = timeout_at(until.into(), waiter.woken.insert(woken).changed()).await;
+            let wakeup = waiter.wakeup.insert(subscription);
+            let _ = timeout_at(until.into(), wakeup.changed()).await;
         }
     }
 }
@@ -129,7 +145,7 @@ impl KeptEvents {
         KeptEvents { events: VecDeque::new(), bytes: 0, oldest: applied, through: applied, waiting: BTreeMap::new() }
     }
 
-    /// The next answer for [`History::wait`], which may be empty. It never ends within an entry.
+    /// The next answer for [`History::wait`], which may be empty. It has either all events of an entry, or none.
     fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
         if after < self.oldest {
             return Err(Gap::Gone { oldest: self.oldest });
@@ -145,17 +161,20 @@ impl KeptEvents {
                 return Ok(Events { events, through });
             }
             through = event.index;
-            if *session != except || except == SessionId(0) {
+            let is_known_to_watcher = *session == except && except != NO_SESSION;
+            if !is_known_to_watcher {
                 let before = events.len();
                 event.show_below(top, &mut events);
                 bytes += events[before..].iter().map(Event::bytes).sum::<usize>();
             }
         }
+        // `after` may be ahead of this node, if the watcher got its last answer from another one.
         Ok(Events { events, through: self.through.max(after) })
     }
 
     /// Wake the requests that this event may concern.
     fn wake(&mut self, event: &Event) {
+        // A rename has two paths, and every other event has one.
         for path in event.sites().map(|site| &site.path[..]) {
             if self.waiting.is_empty() {
                 return;
@@ -165,7 +184,8 @@ impl KeptEvents {
             for end in component_ends {
                 self.wake_path(&path[..end], event);
             }
-            // The watchers below the path, if a whole subtree moves.
+            // The watchers below the path, if a whole subtree moves. Waking a path removes it from `waiting`, so each
+            // round finds the next one.
             while event.moves_subtree()
                 && let Some((next, _)) = self.waiting.range::<[u8], _>((Included(path), Unbounded)).next()
                 && next.starts_with(path)
@@ -175,7 +195,7 @@ impl KeptEvents {
         }
     }
 
-    /// Wake the requests that watch exactly this path. They also see their channel closed.
+    /// Wake the requests that watch exactly this path: send them the index before the event, and close their channel.
     fn wake_path(&mut self, path: &[u8], event: &Event) {
         if let Some(waiters) = self.waiting.remove(path) {
             let _ = waiters.send(event.index.0.saturating_sub(1));

@@ -1,14 +1,16 @@
-//! The bodies of the attempts that the [barrier](super::barrier) has refused as late.
+//! The bodies of commands that the leader has refused because they arrived too late.
 //!
-//! On a slow link, a body may travel for longer than the time between two barriers, so every attempt would be late. The
-//! leader therefore keeps the body, and the client repeats only the command.
+//! The leader refuses an attempt that was sent before the last [barrier](super::barrier), and the client then sends the
+//! command again. But on a slow link, a large body may travel for longer than the time between two barriers, so every
+//! attempt would be late. The leader therefore keeps the body of a late attempt. The client repeats only the command,
+//! which is small and arrives quickly.
 
 use bytes::Bytes;
 use keelfs_fs::{Request, Sequence, SessionId};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// Beyond these limits, the oldest bodies are dropped. A body is needed for only one round trip.
+/// Beyond these limits, the oldest bodies are dropped. A body is needed only until the client's next attempt arrives.
 const BODIES_MAX: usize = 256;
 const BYTES_MAX: usize = 16 << 20;
 

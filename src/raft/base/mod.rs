@@ -2,11 +2,12 @@
 //!
 //! * [`types`], [`payload`] and [`settings`] adapt openraft: its type parameters, our stored formats, its
 //!   configuration.
-//! * [`published`] holds the newest state for queries, [`history`] the latest events, and [`views`] the older states
-//!   that backups read.
-//! * [`clock`] gives a leader the cluster time. With that time, [`barrier`] refuses delayed commands, and
-//!   [`late_bodies`] keeps their bodies for the next attempt.
-//! * [`blocking`] and [`pauses`] say how tasks wait, [`syncs`] notices a slow disk, and [`errors`] records a failure.
+//! * [`published`] holds the newest state for queries, [`history`] the latest changes of files for watchers, and
+//!   [`views`] the older states that backups read.
+//! * [`clock`] gives a leader the cluster time. With that time, [`barrier`] refuses commands that were delayed on their
+//!   way. [`late_bodies`] keeps the bodies of those commands for the client's next attempt.
+//! * [`blocking`] runs slow work without delaying heartbeats, and [`pauses`] lets periodic tasks wake up together.
+//! * [`syncs`] notices a slow disk, and [`errors`] records the failure that ends a replica.
 
 pub mod barrier;
 pub mod blocking;

@@ -1,6 +1,8 @@
-//! Pauses of background work that checks from time to time whether something is due.
+//! Pauses for background tasks that check periodically whether they have work.
 //!
-//! They end at common times. So an idle node wakes up a few times a second, and not once for each kind of work.
+//! If each task slept for its interval from whenever it finished, an idle node would wake up separately for each task.
+//! Instead, all pauses count from one common start. For example, tasks with intervals of 0.5 s and 1 s wake up together
+//! at each full second after that start.
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The formats of an entry's `command` bytes, of the vote record and of a snapshot's metadata.
+//! How three things are encoded on disk: an entry's `command` bytes, this node's vote, and a Raft snapshot's metadata.
 //!
 //! ```text
 //! command:        format (1 byte) · bincode of Recorded
@@ -6,8 +6,8 @@
 //! snapshot meta:  format (1 byte) · bincode of StoredMeta
 //! ```
 //!
-//! The body of a command is separate: raw bytes in the log and on the wire. openraft's own serialization is not used,
-//! so that a new version of it changes no format. `tests/fixtures` contains one value of each format.
+//! The body of an entry is separate: raw bytes in the log and on the wire. openraft's own serialization is not used, so
+//! that a new version of openraft changes no format. `tests/fixtures` contains one value of each format.
 
 use crate::base::types::*;
 use bytes::Bytes;
@@ -24,6 +24,8 @@ use std::sync::Arc;
 const FORMAT: u8 = 2;
 
 /// The content of an entry as it is stored, without the body. `keelfs log` shows it.
+///
+/// Decoding always gives `C = Stamped`. The type parameter lets [`stamp`] encode only the first fields of a command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded<C = Stamped> {
     /// A leader's first entry.
@@ -40,7 +42,7 @@ pub fn recorded(command: &[u8]) -> Result<Recorded, CodecError> {
 /// A membership as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMembers {
-    /// The voters: one set, or two while they change.
+    /// The voters: one set, or the old and the new set while the voters change (joint consensus).
     configs: Vec<BTreeSet<u64>>,
     /// All members, including learners.
     nodes: BTreeMap<u64, Member>,
@@ -52,7 +54,8 @@ impl StoredMembers {
     }
 }
 
-/// A vote as the log stores it: this node has voted for `node` in `term`. A greater vote may replace a smaller one.
+/// A vote as the log stores it: this node has voted for `node` in `term`. Votes are ordered by their fields, from top
+/// to bottom, and a greater vote may replace a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredVote {
     pub term: u64,
@@ -69,7 +72,7 @@ pub struct MembersAt {
     members: StoredMembers,
 }
 
-/// The last entry and the membership of a snapshot.
+/// The last entry and the membership of a Raft snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMeta {
     pub last: EntryId,
@@ -104,8 +107,10 @@ pub fn encode_request(request: &Request) -> Result<Vec<u8>, CodecError> {
     codec::encode("request", request)
 }
 
-/// The `command` bytes of an entry, from the times and an encoded request. The result is the encoding of a [`Stamped`],
-/// because bincode concatenates the fields, and the request is the last one.
+/// The `command` bytes of an entry, from the times and a request that [`encode_request`] has encoded.
+///
+/// bincode encodes a struct or a tuple as its fields in a row, and the request is the last field of [`Stamped`]. So the
+/// encoded times, followed by the encoded request, are exactly the encoding of a `Recorded::Command(Stamped)`.
 pub fn stamp(cluster: ClusterTime, wall: Timestamp, request: &[u8]) -> Result<Bytes, CodecError> {
     let times = encode_formatted("command", &Recorded::Command((cluster, wall)))?;
     Ok([&times, request].concat().into())

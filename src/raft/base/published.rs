@@ -1,7 +1,8 @@
 //! The newest state, for all readers. It is replaced after each batch of applied entries, and reading it never waits.
 //!
-//! Order: first the state is replaced, then the applied index is announced, then the proposers get their replies. So
-//! after an index was announced, or a reply received, readers find a state at that index or a later one.
+//! After a batch, three things happen in this order: the state is replaced, the tasks that wait for an index are woken,
+//! and the proposers of the entries get their replies. So a task that was woken for entry 42, or has got the reply to
+//! it, always finds a state that contains entry 42.
 
 use super::history::History;
 use arc_swap::ArcSwap;
@@ -17,6 +18,7 @@ const HASHES_KEPT: usize = 65_536;
 
 /// What the state machine has made visible to the rest of the node.
 pub struct Published {
+    /// The events of the latest entries, for `keelfs watch` and other watchers.
     pub history: History,
     state: ArcSwap<State>,
     /// The index of the last entry in `state`. Tasks that wait for a newer state subscribe to it.
@@ -26,11 +28,13 @@ pub struct Published {
     hashes: Mutex<BTreeMap<LogIndex, u128>>,
 }
 
-/// The last entry with a stamp that this node has applied. It determines cluster time.
+/// The last entry with a stamp that this node has applied. Blank entries and memberships have no stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastStamp {
-    /// The entry's index. It is 0 if the state comes from a snapshot. The entry's term may then be earlier than `term`.
+    /// The entry's index, or 0 if it is unknown. That is the case after a Raft snapshot was loaded, which contains the
+    /// cluster time, but not which entry has set it.
     pub index: u64,
+    /// The entry's term. For an unknown entry, this is the term of the Raft snapshot's last entry, which may be later.
     pub term: u64,
     pub cluster: ClusterTime,
     /// When the entry was applied here.
@@ -58,6 +62,7 @@ impl Published {
         *self.applied.borrow()
     }
 
+    /// Subscribe to the index of the last applied entry.
     pub fn watch(&self) -> watch::Receiver<LogIndex> {
         self.applied.subscribe()
     }

@@ -12,14 +12,17 @@ const CORE_QUEUE_MAX: u64 = 8192;
 
 /// Raft's timing. Only tests change the defaults.
 ///
-/// After each heartbeat, a follower elects no other node for `election_max`, the *voter lease*. It then waits for a
-/// random time between `election_min` and `election_max`, and starts an election (openraft, `ElectionDeadline`). With
-/// the defaults this is 1.4 to 1.8 s after the last heartbeat, and the first of four followers starts after about 1.5
-/// s.
+/// When heartbeats stop, a follower waits twice before it starts an election (openraft, `ElectionDeadline`):
 ///
-/// A slow disk does not prolong this time: a follower registers a heartbeat before it writes, and a leader sends
-/// heartbeats while it writes. If the process of the leader has ended, only the voter lease counts
-/// (`replica::succession`).
+/// 1. For `election_max` after the last heartbeat, it votes for no other node. This time is called the *voter lease*.
+/// 2. It then waits for a random time between `election_min` and `election_max`. If the follower knows that the
+///    leader's process has ended, it skips this second wait (`replica::succession`).
+///
+/// With the defaults, the two waits take 1.4 to 1.8 s together, and the first of four followers starts after about
+/// 1.5 s.
+///
+/// A slow disk does not delay heartbeats: a follower registers a heartbeat before it writes, and a leader sends
+/// heartbeats while it writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat: Duration,
@@ -33,18 +36,19 @@ impl Default for Timing {
     }
 }
 
-/// When a snapshot is written, and how much of the log is kept. Only tests change the defaults.
+/// When a Raft snapshot is written, and how much of the log is kept. Only tests change the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tuning {
-    /// A snapshot is due after so many bytes of log.
+    /// A Raft snapshot is due after so many bytes of log.
     pub snapshot_after_bytes: u64,
-    /// How many entries a purge keeps of those that are applied and covered by the snapshot, for followers that lag.
+    /// The entries that a Raft snapshot covers can be purged from the log. But a purge keeps so many of the last ones,
+    /// so that a follower that lags a little can catch up without a Raft snapshot.
     pub keep_entries: u64,
     /// A purge keeps fewer than `keep_entries` if the log would otherwise keep more than so many bytes.
     pub keep_bytes: u64,
     /// A purge keeps at least so many entries, even if they exceed `keep_bytes`.
     pub keep_entries_min: u64,
-    /// How fast the daily scrub reads. 0 turns it off.
+    /// How fast the scrub reads, which checks all stored data for damage once a day. 0 turns the scrub off.
     pub scrub_bytes_per_second: u64,
 }
 
@@ -72,8 +76,9 @@ pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         enable_elect: false,
         // A restarted leader would otherwise try to lead again, without waiting for its admission.
         enable_leader_restore: Some(false),
+        // A follower must never lose entries that it has acknowledged.
         allow_log_reversion: Some(false),
-        // `storage::housekeeping` triggers all snapshots and purges.
+        // `storage::housekeeping` triggers all Raft snapshots and purges, so openraft must begin none by itself.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         api_channel_size: Some(CORE_QUEUE_MAX),

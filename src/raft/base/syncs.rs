@@ -1,8 +1,10 @@
 //! How well this node's disk keeps up.
 //!
-//! The log storage reports each append and each vote here. A node whose disk hangs can then stop responding to
-//! heartbeats or give up its leadership, and a node with a slow disk does not interrupt an election that is still in
-//! progress.
+//! The log storage reports here when it begins and ends each append, and how long it took to save each vote. Two
+//! decisions depend on that:
+//!
+//! * A node whose disk hangs stops responding to heartbeats, or gives up its leadership.
+//! * A node whose disk is slow waits longer before it begins another election ([`Syncs::note_vote`]).
 
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -20,7 +22,7 @@ struct SyncStatus {
     unsynced_bytes: usize,
     /// Since when appends have waited without any of them completing. `None`: no append waits.
     stalled_since: Option<Instant>,
-    /// Until when the election of this node's last vote may wait for disks.
+    /// Until then, the election in which this node last voted may still be waiting for slow disks.
     election_end: Option<Instant>,
 }
 
@@ -34,6 +36,7 @@ impl Syncs {
     pub fn end_append(&self, bytes: usize) {
         let mut status = self.0.lock();
         status.unsynced_bytes -= bytes;
+        // The disk has made progress, so the time of the remaining appends counts from now.
         status.stalled_since = (status.unsynced_bytes > 0).then(Instant::now);
     }
 
@@ -46,13 +49,16 @@ impl Syncs {
         self.0.lock().stalled_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Note that saving a vote has taken `sync_time`. An election takes three such syncs in a row. If that is longer
-    /// than an election timeout, each new campaign would end the one before it, so the next campaign must wait.
+    /// Note that saving a vote has taken `sync_time`.
+    ///
+    /// An election takes three such syncs in a row. On slow disks, that may be longer than the election timeout. Each
+    /// timeout would then begin a new election, and end the previous one before it has a winner. So this node begins no
+    /// election for three times `sync_time`.
     pub fn note_vote(&self, sync_time: Duration) {
         self.0.lock().election_end = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
     }
 
-    /// Whether the election of this node's last vote may still wait for disks.
+    /// Whether the election in which this node last voted may still be waiting for slow disks.
     pub fn may_delay_election(&self) -> bool {
         self.0.lock().election_end.is_some_and(|end| Instant::now() < end)
     }

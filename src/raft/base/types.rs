@@ -1,7 +1,8 @@
 //! openraft's type parameters, and conversions between its types and those of the log.
 //!
-//! Both identify an entry by `(term, node, index)`: openraft by its `LogId`, the log and the wire by [`EntryId`]. So no
-//! format depends on how openraft serializes its types.
+//! openraft and our log both identify an entry by `(term, node, index)`. openraft's type for that is `LogId`. The log
+//! and the messages between nodes use our own [`EntryId`], so that no format depends on how openraft serializes its
+//! types.
 
 use bytes::Bytes;
 use keelfs_fs::{ClusterTime, Outcome, Request, Timestamp};
@@ -16,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 openraft::declare_raft_types!(
     /// The type parameters of Raft.
     pub Types:
+        // The data of an entry, and the result of applying it.
         D = Proposal,
         R = Applied,
         NodeId = u64,
@@ -49,15 +51,15 @@ pub type RoleMetrics =
 pub struct SharedMetrics(Arc<OnceLock<Metrics>>);
 
 impl SharedMetrics {
-    /// Called once, when Raft runs.
+    /// Connect this handle and its clones to openraft's metrics. Called once, when openraft has started.
     pub fn begin(&self, metrics: Metrics) {
         let _ = self.0.set(metrics);
     }
 
-    /// The newest metrics. Before Raft runs, they contain nothing.
+    /// A copy of the newest metrics. Before Raft runs, they contain nothing.
     ///
-    /// This is a copy, because openraft stops while somebody borrows its metrics, and stops forever if the borrower
-    /// then reads them a second time.
+    /// The metrics are behind a read-write lock, and openraft waits while a reader holds it. If that reader took the
+    /// lock a second time, it would wait behind openraft, which is a deadlock. So no caller gets the lock itself.
     pub fn now(&self) -> RaftMetrics<Types> {
         self.read(Clone::clone)
     }
@@ -67,8 +69,8 @@ impl SharedMetrics {
         self.read(|metrics| metrics.membership_config.clone())
     }
 
-    /// A part of the newest metrics, without a copy of the rest. `part` cannot capture anything, so it cannot read the
-    /// metrics again.
+    /// A part of the newest metrics, without a copy of the rest. `part` runs under the lock. It is a function pointer,
+    /// so it cannot capture this handle and take the lock again.
     pub fn read<T>(&self, part: fn(&RaftMetrics<Types>) -> T) -> T {
         match self.0.get() {
             Some(metrics) => part(&metrics.borrow_watched()),
@@ -88,7 +90,7 @@ pub struct Stamped {
 /// The content of a command's entry in memory. Clones share it.
 #[derive(Clone, PartialEq)]
 pub struct Proposal {
-    /// The encoded payload. The same bytes go to the log and to every peer.
+    /// The encoded request with its times. The same bytes go to the log and to every peer.
     pub command: Bytes,
     /// The decoded `command`.
     pub stamped: Arc<Stamped>,

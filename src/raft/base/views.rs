@@ -1,11 +1,12 @@
 //! Views: states that this node keeps for clients that read a whole tree as of one log entry, such as backups.
 //!
-//! A state consists of persistent maps, so keeping one costs only what changes meanwhile. The log keeps the bodies to
-//! which a view refers ([`crate::storage::housekeeping`]).
+//! A state consists of persistent maps, which share their unchanged parts with newer states. So a view costs memory
+//! only for what changes while it is kept. The log also keeps the bodies to which a view refers, even if their files
+//! are deleted meanwhile ([`crate::storage::housekeeping`]).
 //!
 //! A client may disappear without ending its view. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`],
-//! and the number of views is limited. All views end when a full disk needs the space of the bodies that they keep. The
-//! client then starts again.
+//! and the number of views is limited. When the disk is full, all views end, so that their bodies can be freed. A
+//! client whose view has ended must begin its work again.
 
 use super::published::Published;
 use keelfs_base::limits::{VIEW_IDLE_SECONDS, VIEWS_MAX};
@@ -36,12 +37,14 @@ impl Views {
         Views { published, kept: Mutex::default() }
     }
 
-    /// Keep the newest state for a client, with the data to which it refers. Returns its index. `None`: too many are
-    /// kept.
+    /// Keep the newest state as a view for a client. Returns the index of the state, which identifies the view. `None`:
+    /// there are too many views.
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
-        // The state is read under the lock. The task that reclaims space reads the newest state, and then the views. So
-        // it either finds this view, or has read a state that is not newer than this one.
+        // The task that frees bodies first reads the newest state and then the views, and spares what any of them
+        // refers to. Reading the state under the lock prevents a race with that task. Either the task finds this view,
+        // or it has read its state before this line does, and a body that was unused in that older state is unused in
+        // the view too.
         let state = self.published.state();
         let at = state.applied();
         let is_full = kept.len() >= VIEWS_MAX;
@@ -66,7 +69,7 @@ impl Views {
         self.kept.lock().contains_key(&at)
     }
 
-    /// One client no longer needs this view.
+    /// Note that one client no longer needs this view. The view ends with its last client.
     pub fn end(&self, at: LogIndex) {
         let mut kept = self.kept.lock();
         if let Some(view) = kept.get_mut(&at) {
