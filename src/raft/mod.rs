@@ -92,7 +92,7 @@ pub fn fuzz_command(command: &bytes::Bytes, body_length: u32) -> bool {
 /// For fuzz tests: whether this message of a peer can be decoded.
 #[doc(hidden)]
 pub fn fuzz_message(message: &keelfs_net::Message) -> bool {
-    peers::messages::is_sound(message)
+    peers::messages::is_decodable(message)
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! Connections to the other nodes: one for each node and purpose, opened when first needed and then kept.
+//! Connections to the other nodes, which are opened when first needed and then kept. Each peer has one connection (a
+//! [`Link`]) for each [`Purpose`], so that a heartbeat, for example, does not wait behind a Raft snapshot.
 //!
 //! The address of a node comes from the membership. Before the first membership is known, it comes from the
-//! configuration. Either may be a name, which is resolved again and again.
+//! configuration. An address may contain a host name. The [`Resolver`] looks such a name up repeatedly, because its IP
+//! address may change.
 
 use super::messages;
 use crate::base::blocking::io_error;
@@ -23,7 +25,7 @@ pub struct Peers {
     pub configured: BTreeMap<NodeId, NodeAddress>,
     resolver: Resolver,
     links: Mutex<BTreeMap<(NodeId, Purpose), Link>>,
-    /// Decides which nodes may take part.
+    /// Checks the other node in the handshake of each connection, and rejects one that may not take part.
     admission: Arc<dyn AdmissionCheck>,
     metrics: SharedMetrics,
     /// When the last message of a leader arrived.
@@ -64,8 +66,8 @@ impl Peers {
         members.filter_map(|(node, member)| Some((*node, self.address(*node, &member.address)?))).collect()
     }
 
-    /// The address of a node for which the membership contains the text `in_membership`. If that text cannot be parsed,
-    /// the configured address is used. `None`: there is no address, or its name has not been resolved yet.
+    /// Resolve `in_membership`, the text that the membership gives as the address of `node`. If that text cannot be
+    /// parsed, the configured address is used. `None`: there is no address, or its name has not been resolved yet.
     pub fn address(&self, node: NodeId, in_membership: &str) -> Option<SocketAddr> {
         let parsed = in_membership.parse().ok();
         let address = parsed.as_ref().or_else(|| self.configured.get(&node))?;
@@ -100,7 +102,7 @@ impl Peers {
         }
     }
 
-    /// Send a request of this kind, and wait at most `time` for the response. Returns its header and its body.
+    /// Send a request of this kind, and wait at most `time` for the response. Returns the response's header and body.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         (node, address): (NodeId, SocketAddr),
@@ -108,7 +110,8 @@ impl Peers {
         request: &Q,
         time: Duration,
     ) -> io::Result<(A, Bytes)> {
-        // Urgent requests use the control connection, where they do not wait behind large messages.
+        // Urgent requests use the control connection, where they do not wait behind large messages. All others share
+        // the connection for Raft snapshots.
         let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE | messages::COVERED | messages::HORIZON);
         let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await

@@ -1,8 +1,13 @@
-//! The messages between nodes: kinds 1 to 63.
+//! The messages between nodes.
 //!
-//! A message has a kind, a header and a body. The header is a format byte and a value in bincode. The body carries bulk
-//! data, and is empty for most kinds. For [`APPEND`], it contains the bodies of the entries in order. For
-//! [`SNAPSHOT_ITEMS`], it contains the items of a snapshot, each after its length (u32, little endian).
+//! A message has a kind, a header and a body. The kinds 1 to 63 are reserved for this module. The header is a format
+//! byte and a value in bincode. The body carries bulk data, and is empty for most kinds:
+//!
+//! * For [`APPEND`], it contains the bodies of the entries in order.
+//! * For [`SNAPSHOT_ITEMS`] and [`FETCH_STATE`], it contains *items*: the pieces of bounded size into which a state is
+//!   split for a Raft snapshot. Each item follows its length (u32, little endian).
+//!
+//! A message travels in one *frame*, whose size is limited. "Snapshot" always means a Raft snapshot here.
 //!
 //! The comment of each kind names the header of the request, and that of the response.
 
@@ -29,38 +34,43 @@ pub const TRANSFER: u8 = 4;
 pub const SNAPSHOT_BEGIN: u8 = 5;
 /// The next items of a snapshot. Request: [`SnapshotItems`]. Response: [`Progress`].
 pub const SNAPSHOT_ITEMS: u8 = 6;
-/// Says that all items were sent. Request: the number of the transfer. Response: [`Progress`].
+/// Says that all items were sent. Request: the number [`SnapshotBegin::transfer`]. Response: [`Progress`].
 pub const SNAPSHOT_END: u8 = 7;
-/// Asks whether a snapshot is installed yet. Request: the number of the transfer. Response: [`Progress`].
+/// Asks whether a snapshot is installed yet. Request: the number [`SnapshotBegin::transfer`]. Response: [`Progress`].
 pub const SNAPSHOT_PROGRESS: u8 = 8;
-/// Request: the indexes of entries. Response: a [`FetchedBody`] for each, in order, and fewer if the frame is full.
+/// Asks for bodies that the sender lacks. Request: the indexes of their entries. Response: a [`FetchedBody`] for each
+/// index, in order, or only for the first ones if the frame is full.
 pub const FETCH_BODIES: u8 = 9;
-/// Request: a range of indexes. Response: those of its entries that the receiver has applied ([`pack`]), and only the
-/// first ones if the frame is full.
+/// Asks for whole entries. Request: a range of indexes. Response: the entries in that range that the receiver has
+/// applied ([`pack`]), or only the first ones if the frame is full.
 pub const FETCH_ENTRIES: u8 = 10;
-/// Request: the index of an entry. Response: the state's hash after that entry, or `None` if the entry is not applied
-/// yet or the hash is no longer kept.
+/// Asks for a hash, to compare replicas. Request: the index of an entry. Response: the hash of the receiver's state
+/// after that entry, or `None` if the entry is not applied yet or the hash is no longer kept.
 pub const HASH_AT: u8 = 11;
-/// Asks for the next items of the receiver's state. Request: a sequence number, where 0 starts again. Response:
-/// [`FetchedState`], with the items as its body.
+/// Asks for the next items of the receiver's state. Request: a counter of these requests, where 0 asks for the first
+/// items. Response: [`FetchedState`], with the items as its body.
 pub const FETCH_STATE: u8 = 12;
 /// Asks for admission. Request: the membership that the sender knows. Response: the membership that the receiver knows.
 /// The handshake of the connection has exchanged all else that admission needs.
 pub const INTRODUCE: u8 = 13;
 /// Request: the newest format of the state that the sender reads. Response: the newest one that the receiver reads.
 pub const FORMAT_READ: u8 = 14;
-/// Request: the term of the last stamp. Response: what the cluster time would be now if it had advanced since that
-/// stamp, or `None` if the receiver does not know.
+/// A new leader asks how much time has passed without a leader. Request: the term of the last stamp. Response: what the
+/// cluster time would be now if it had advanced since that stamp, or `None` if the receiver does not know.
 pub const TIME_PASSED: u8 = 15;
 /// From a node with readers to the leader. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
-/// To a data node. Request: an index that its snapshot should reach. Response: the index of its newest snapshot.
+/// The leader asks a data node how far its snapshot reaches, because witnesses free only bodies that the snapshots of
+/// data nodes cover. Request: an index that the snapshot should reach. Response: the index of the newest snapshot.
 pub const COVERED: u8 = 17;
-/// To a witness. Request: a committed horizon. The response is empty.
+/// The leader tells a witness the *horizon*: the index up to which witnesses may free all bodies. Request: a committed
+/// horizon. The response is empty.
 pub const HORIZON: u8 = 18;
-/// Request: the indexes of entries. Response: those of them that are applied, and to whose bodies no file refers.
+/// A node with a full disk asks which bodies it may free. Request: the indexes of entries. Response: those of the
+/// entries that the receiver has applied, and whose bodies are *dead*, which means that no file refers to them.
 pub const DEAD_BODIES: u8 = 19;
-/// Request: the index of an entry. Response: the disk space, in bytes, of the live bodies from that entry on.
+/// Request: the index of an entry. Response: the disk space, in bytes, of the bodies from that entry on that are not
+/// dead.
 pub const LIVE_BYTES: u8 = 20;
 
 /// A message with this header.
@@ -100,7 +110,8 @@ pub struct PackedEntry {
 
 /// The response to an append, with the space on the follower's disk.
 ///
-/// The body of the message may be a [`LeaseRequest`], which only reports what the follower has heard.
+/// The body of the message may be a [`LeaseRequest`]. There it asks for no lease, and only reports which entries the
+/// follower has heard ([`with_report`]).
 #[derive(Serialize, Deserialize)]
 pub struct Appended {
     pub answer: AppendAnswer,
@@ -110,7 +121,7 @@ pub struct Appended {
 /// What a node reports about its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
-    /// Bytes that can be written before the reserve is used.
+    /// Bytes that can be written, without the reserve that the log has set aside for a full disk.
     pub free: u64,
     /// The last entry that was written before the measurement; 0: none.
     pub durable: u64,
@@ -119,7 +130,7 @@ pub struct DiskReport {
 #[derive(Serialize, Deserialize)]
 pub enum AppendAnswer {
     Success,
-    /// The entry before the first one is not in the log.
+    /// The follower's log does not contain the entry [`Append::previous`].
     Conflict,
     /// The follower has this later vote, so the sender no longer leads.
     HigherVote(StoredVote),
@@ -134,7 +145,8 @@ pub struct VoteRequest {
     pub vote: StoredVote,
     /// The last entry in the candidate's log.
     pub last: Option<EntryId>,
-    /// The leader has handed over to the sender, so voters need not wait until they have stopped trusting it.
+    /// The leader has transferred leadership to the sender. So voters may vote at once, although they have recently
+    /// heard from that leader.
     pub transfer: bool,
 }
 
@@ -181,7 +193,7 @@ pub struct SnapshotItems {
 /// The progress of the receiver of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// The install is in progress. No release reads the number.
+    /// The install is in progress. `bodies_fetched` is part of the format, but no release reads it.
     Working {
         bodies_fetched: u64,
     },
@@ -220,7 +232,8 @@ pub struct LeaseRequest {
     pub run: u64,
     /// The leader's term, as the sender knows it.
     pub term: u64,
-    /// The sender and all its clients know the entries of this term up to here. 0: none.
+    /// The sender has heard the entries up to this index: neither it nor its clients give answers that these entries
+    /// outdate. 0 if the sender has received no entry of the term `term` yet.
     pub heard: u64,
     /// The sender gives its lease back.
     pub ends: bool,
@@ -230,7 +243,7 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeaseAnswer {
     pub term: u64,
-    /// The holder of a new lease answers nothing before it has applied the entries up to here.
+    /// The leader's last entry. The holder of a new lease answers nothing before it has applied that entry.
     pub first: u64,
     /// How long the lease lasts, from when the request arrived. 0: there is none.
     pub micros: u64,
@@ -326,7 +339,7 @@ pub fn take(bytes: &mut Bytes, length: usize) -> Result<Bytes, CodecError> {
     }
 }
 
-/// Fails if bytes are left.
+/// Check that calls of [`take`] have consumed the whole body of a message. Fails if bytes are left.
 pub fn taken(bytes: &Bytes) -> Result<(), CodecError> {
     match bytes.len() {
         0 => Ok(()),
@@ -345,8 +358,10 @@ impl From<AppendResult> for AppendAnswer {
 }
 
 impl AppendAnswer {
-    /// Convert the answer for openraft. The request had the entries after `previous`, up to `last`. `Err`: openraft has
-    /// no result for this answer, and the text says what is wrong with the follower.
+    /// Convert the answer for openraft. The request had the entries after `previous`, up to `last`.
+    ///
+    /// The inner result is Raft's own: success, a conflict, or a higher vote. The outer `Err` is for answers that
+    /// openraft has no type for, and its text says what is wrong with the follower.
     pub fn result(self, previous: Option<LogId>, last: Option<LogId>) -> Result<AppendResult, &'static str> {
         match (self, previous) {
             (AppendAnswer::Success, _) => Ok(Ok(last)),
@@ -379,7 +394,7 @@ pub fn items(mut body: Bytes) -> Result<Vec<Bytes>, CodecError> {
 }
 
 /// For fuzz tests: whether a request or a response can be decoded.
-pub fn is_sound(message: &Message) -> bool {
+pub fn is_decodable(message: &Message) -> bool {
     fn is<T: DeserializeOwned>(message: &Message) -> bool {
         header::<T>(message).is_ok()
     }

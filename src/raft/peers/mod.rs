@@ -1,8 +1,9 @@
 //! Communication between the nodes of a cluster.
 //!
-//! Each exchange is one request and one response, on a TCP connection that [`links`] keeps. [`messages`] defines both.
-//! For example, a node that compares states calls [`Peers::ask`] with the kind `HASH_AT` and an index, and the other
-//! node responds with its hash in `replica::server`. Raft's own requests use the same connections
+//! Each exchange is one request and one response. [`messages`] defines the requests and responses, and [`links`] keeps
+//! the TCP connections that carry them. For example, to compare its state with that of another node, a node calls
+//! [`Peers::ask`] with the kind `HASH_AT` and a log index. The other node handles the request in `replica::server`, and
+//! responds with the hash of its state at that index. Raft's own requests use the same connections
 //! (`transport::network`).
 
 pub mod links;
