@@ -214,7 +214,7 @@ async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     let is_admitted = admission.be_admitted(peers, *own).await;
     if is_admitted {
         raft.runtime_config().elect(true);
-        admission.stay_known(peers, *own).await;
+        admission.keep_introducing(peers, *own).await;
     }
 }
 

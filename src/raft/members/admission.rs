@@ -1,14 +1,14 @@
 //! Admission: the other members check a new process before it may vote.
 //!
 //! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
-//! must never vote or acknowledge again under its node id. The replicated state contains what reveals such a node
-//! ([`keelfs_fs::RejectionReason`]). Each node checks this for every node that connects to it, and for every node that
-//! it connects to.
+//! must never vote or acknowledge again under its node id. To reveal such a node, the replicated state records each
+//! node's data directory, the number of its last start, and how far its log reached ([`keelfs_fs::RejectionReason`]).
+//! In the handshake of every connection between nodes, each end checks the other against these records.
 //!
-//! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. A
-//! single member may lag behind and not know what reveals the process. This costs hardly any availability, because an
-//! election needs a majority anyway. The process accepts entries from a leader before that: what it acknowledges now is
-//! on its disk.
+//! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. The
+//! check of a single member is not enough, because that member may lag behind, and lack the newest records. Waiting for
+//! a majority costs hardly any availability, because an election needs a majority anyway. The process accepts entries
+//! from a leader even before its admission, because those entries are really on its disk when it acknowledges them.
 //!
 //! A process asks for admission by *introducing* itself to a member. The member checks the process in the handshake of
 //! the connection, so any response means that the process is admitted.
@@ -21,9 +21,10 @@
 //! * the last membership in its own log;
 //! * the last membership that it knows to be committed, because the last one in its log may never have been committed.
 //!
-//! A node that is the only voter, as far as it knows, first waits for a short time: if there are other members by now,
-//! they connect to it regularly.
+//! A node that is the only voter, as far as it knows, would be a majority by itself. But other members may have joined
+//! that it does not know of. Such members connect to it regularly, so the node first waits for a short time.
 
+use super::progress;
 use super::voters::Voters;
 use crate::base::payload::MembersAt;
 use crate::base::published::Published;
@@ -48,9 +49,10 @@ pub const NOT_ADMITTED: &str = "this node has just started, and a majority has n
 /// How often a process introduces itself to the members that have not admitted it yet.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How often an admitted process introduces itself to one of the members. A node that was removed while it was down
-/// learns it this way, because no member connects to it any more.
+/// learns of its removal from the rejection of such a call, because no member connects to it any more.
 const CALL_EVERY: Duration = Duration::from_secs(1);
-/// How long the only known voter waits for other members. A lost SYN is sent again after 1 s.
+/// How long the only known voter waits for other members to connect. This allows for one lost SYN packet, which TCP
+/// sends again after 1 s.
 const LISTEN_TIME: Duration = Duration::from_millis(1200);
 /// How long one introduction may take.
 const ASK_TIME: Duration = Duration::from_secs(1);
@@ -58,7 +60,9 @@ const ASK_TIME: Duration = Duration::from_secs(1);
 /// One start of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Process {
+    /// Counts the starts of the node's data directory.
     incarnation: u64,
+    /// A random number, chosen at this start.
     run: u64,
 }
 
@@ -68,8 +72,8 @@ pub struct AdmissionControl {
     pub metrics: SharedMetrics,
     /// Empty until the state is loaded. Until then every process is admitted.
     pub published: OnceLock<Arc<Published>>,
-    /// Each node's latest process, and when that process first connected here. See [`AdmissionControl::check_log_end`].
-    compared: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
+    /// Each node's latest process that has passed [`AdmissionControl::check_log_end`], and when it first connected.
+    checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
     /// Set when a majority has admitted this process.
@@ -87,6 +91,7 @@ impl AdmissionCheck for AdmissionControl {
         self.check_log_end(node, start).map_err(rejection)
     }
 
+    /// Called when another node has rejected this process.
     fn expelled(&self, rejection: Rejection) {
         // Only the first reason counts.
         let _ = self.rejected.set(rejection);
@@ -111,19 +116,22 @@ impl AdmissionControl {
 
     /// When the latest process of another node has first appeared here.
     pub fn appeared(&self, node: NodeId) -> Option<Instant> {
-        self.compared.lock().get(&node).map(|(_, at)| *at)
+        self.checked.lock().get(&node).map(|(_, at)| *at)
     }
 
     /// Reject a process whose log ends before an entry that its node has acknowledged.
     ///
-    /// The replicated state reveals such a log too, but lags by some seconds. The leader knows at once what a node has
-    /// acknowledged. A process is checked only when it first appears, because its log grows beyond `start.log_end`
-    /// later.
+    /// The replicated state reveals such a log too, but its records are some seconds old. The leader knows at once what
+    /// a node has acknowledged.
+    ///
+    /// A process is checked only on its first connection. `start.log_end` is the end of its log at its start, so once
+    /// the process has acknowledged new entries, another check would reject it wrongly.
     fn check_log_end(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
         let process = Process { incarnation: start.incarnation, run: start.run };
-        let mut compared = self.compared.lock();
-        let latest = compared.get(&node).map(|(latest, _)| *latest);
-        // A process that is still opening its log does not know how far the log reaches. It connects again later.
+        let mut checked = self.checked.lock();
+        let latest = checked.get(&node).map(|(latest, _)| *latest);
+        // A process that is still opening its log does not know where the log ends, and sends `u64::MAX`. It is checked
+        // when it connects again.
         let is_opening_log = start.log_end == u64::MAX;
         if latest == Some(process) || is_opening_log {
             return Ok(());
@@ -134,37 +142,41 @@ impl AdmissionControl {
             return Err(RejectionReason::OldLog { node, found: start.log_end, known });
         }
 
-        // A late message of an earlier process must not cause another check of the later one.
+        // A delayed handshake of an earlier process must not replace the record of a later process, which would then be
+        // checked again.
         if latest.is_none_or(|latest| latest.incarnation <= process.incarnation) {
-            compared.insert(node, (process, Instant::now()));
+            checked.insert(node, (process, Instant::now()));
         }
         Ok(())
     }
 
-    /// While this node leads: the last committed entry that another node is known to have. This is right even for a
-    /// node that no longer leads and does not know it yet, because committed entries are never removed.
+    /// The last committed entry that another node is known to have. Only a leader knows one; otherwise this is 0.
+    ///
+    /// Only committed entries count, because a later leader may have made the node remove uncommitted ones. So the
+    /// result is right even if this node no longer leads, and does not know that yet.
     fn acknowledged_by(&self, node: NodeId) -> u64 {
         let metrics = self.metrics.now();
+        if node == metrics.id {
+            return 0;
+        }
         let committed = metrics.cluster_committed.map_or(0, |id| id.index);
-        let followers = metrics.replication.filter(|_| node != metrics.id);
-        let matched = followers.and_then(|followers| followers.get(&node).copied().flatten());
-        matched.map_or(0, |id| id.index.min(committed))
+        progress::matched(&metrics, node).map_or(0, |matched| matched.min(committed))
     }
 
     /// Introduce this process to all members at once, again and again, until enough have admitted it. Returns `false`
     /// if the process is rejected.
     ///
-    /// Calls that are still in progress are dropped on return. This is necessary: a call that is no longer polled keeps
-    /// its place in the queue of its connection, and blocks all later ones.
+    /// Introductions that are still in progress are dropped on return. They must not be kept without being polled: each
+    /// would keep its place in the queue of its connection, and block all later requests.
     pub async fn be_admitted(&self, peers: &Peers, own: NodeId) -> bool {
         let begun = Instant::now();
         let mut calls = FuturesUnordered::new();
-        // The nodes that need no new call, because one is in progress. This node never needs one.
+        // The nodes to which a call is in progress. This node is listed too, so that it never calls itself.
         let mut called = BTreeSet::from([own]);
         self.admitted_by.lock().insert(own);
         while !self.rejected.initialized() {
             if self.may_vote(peers, own, begun.elapsed()) {
-                // Called once.
+                // This cannot fail, because nothing else sets the value.
                 let _ = self.admitted.set(());
                 return true;
             }
@@ -176,10 +188,12 @@ impl AdmissionControl {
                 called.insert(node);
                 calls.push(async move {
                     self.introduce(peers, node, address).await;
+                    // The pause is part of the call, so that a node that is down is not called again at once.
                     tokio::time::sleep(ASK_EVERY).await;
                     node
                 });
             }
+            // Check again when a call has ended, or after a pause: another node may have introduced itself meanwhile.
             tokio::select! {
                 Some(node) = calls.next() => {
                     called.remove(&node);
@@ -191,7 +205,7 @@ impl AdmissionControl {
     }
 
     /// After the admission, keep introducing this process to one member after the other ([`CALL_EVERY`]).
-    pub async fn stay_known(&self, peers: &Peers, own: NodeId) -> Infallible {
+    pub async fn keep_introducing(&self, peers: &Peers, own: NodeId) -> Infallible {
         let mut last = own;
         loop {
             tokio::time::sleep(CALL_EVERY).await;
@@ -246,7 +260,7 @@ impl AdmissionControl {
         if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }
     }
 
-    /// Whether enough nodes have admitted this process, which has asked for the time `waited`.
+    /// Whether enough nodes have admitted this process. `waited` is how long it has been asking for admission.
     fn may_vote(&self, peers: &Peers, own: NodeId, waited: Duration) -> bool {
         let metrics = self.metrics.now();
         let has_no_membership = Voters::of(&metrics.membership_config).is_empty();
@@ -272,17 +286,17 @@ struct KnownVoters {
 }
 
 /// Whether a majority of any known membership has admitted this process. A membership in which this node is the only
-/// voter counts only after [`LISTEN_TIME`], and only if it is the newest.
+/// voter counts only after [`LISTEN_TIME`], and only if no newer membership is known.
 fn is_admitted(known: &[KnownVoters], own: NodeId, admitted_by: &BTreeSet<NodeId>, waited: Duration) -> bool {
-    let newest = known.iter().map(|known| known.entry).max().flatten();
+    let is_newest = |entry: Option<LogId>| known.iter().all(|other| other.entry <= entry);
     known.iter().any(|KnownVoters { entry, voters }| {
         let votes_alone = voters.have_majority(|node| node == own);
-        let counts = !votes_alone || (waited >= LISTEN_TIME && *entry == newest);
+        let counts = !votes_alone || (waited >= LISTEN_TIME && is_newest(*entry));
         counts && voters.have_majority(|node| admitted_by.contains(&node))
     })
 }
 
-/// A start as the replicated state contains it.
+/// Convert the description of a start from the handshake's type to the type of the replicated state.
 pub fn node_start(start: &Start) -> NodeStart {
     let Start { instance, incarnation, run, log_end } = *start;
     NodeStart { instance: instance.as_u128(), incarnation, run, log_end: LogIndex(log_end) }

@@ -1,7 +1,9 @@
 //! The progress of members that are catching up: how much data they lack, and how long they will need for it.
 //!
-//! There are two sources. A node that installs a snapshot knows how many bytes of bodies it must still fetch. The
-//! leader knows how many bytes of entries each follower lacks.
+//! The numbers come from two sources:
+//!
+//! * A node that installs a Raft snapshot knows how many bytes of bodies it must still fetch ([`Copying`]).
+//! * The leader knows how many bytes of entries each follower lacks ([`CatchingUp::note_lags`]).
 
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
@@ -20,7 +22,7 @@ pub struct CatchUp {
     /// The most that the member has lacked.
     pub total_bytes: u64,
     pub remaining_bytes: u64,
-    /// An estimate from the average speed since the member lacked most. `None`: it has gained nothing yet.
+    /// An estimate from the average speed since the member lacked `total_bytes`. `None`: it has made no progress yet.
     pub remaining_seconds: Option<u64>,
 }
 
@@ -32,8 +34,9 @@ pub struct CatchingUp {
 
 /// What one member lacks, in bytes.
 struct Backlog {
-    /// When the member lacked `total`, the most so far.
+    /// When the member lacked `total`.
     since: Instant,
+    /// The most that the member has lacked.
     total: u64,
     remaining: u64,
 }
@@ -49,14 +52,18 @@ impl CatchingUp {
         self.backlogs.lock().iter().map(|(node, backlog)| (*node, backlog.report())).collect()
     }
 
+    /// Begin to record the progress of this node, whose id is `own`, while it fetches the bodies of a Raft snapshot.
     pub fn begin_copy(&self, own: NodeId) -> Copying<'_> {
         Copying { catching_up: self, own }
     }
 
-    /// Record how many bytes each other member lacks. Members that are not in `lags`, or have caught up, are forgotten.
+    /// As the leader, record how many bytes each other member lacks.
     pub fn note_lags(&self, own: NodeId, lags: &BTreeMap<NodeId, u64>) {
+        // Forget the members that have caught up, or are not in `lags`. This node's own backlog belongs to `Copying`.
         let still_lags = |node: &NodeId| lags.get(node).is_some_and(|bytes| *bytes >= CLOSE_BYTES);
         self.backlogs.lock().retain(|node, _| *node == own || still_lags(node));
+
+        // Add the members that are far behind, and update those that are catching up already.
         for (node, bytes) in lags {
             if *bytes >= BEHIND_BYTES || self.backlogs.lock().contains_key(node) {
                 self.note(*node, *bytes);
@@ -79,8 +86,10 @@ impl CatchingUp {
 impl Backlog {
     fn report(&self) -> CatchUp {
         let gained = self.total - self.remaining;
-        let seconds = self.since.elapsed().as_secs_f64() * self.remaining as f64 / gained as f64;
-        let remaining_seconds = (gained > 0).then_some(seconds.ceil() as u64);
+        let remaining_seconds = (gained > 0).then(|| {
+            let seconds = self.since.elapsed().as_secs_f64() * self.remaining as f64 / gained as f64;
+            seconds.ceil() as u64
+        });
         CatchUp { total_bytes: self.total, remaining_bytes: self.remaining, remaining_seconds }
     }
 }

@@ -1,26 +1,29 @@
 //! How much space the disks of the members have, and what that means for commands.
 //!
 //! In each response to an append, a follower reports how many bytes it can still write, and which entry it had written
-//! last when it measured that. The leader subtracts the later entries of its log, and the commands in flight. It
-//! decides before it proposes a command that makes the tree grow ([`keelfs_fs::Command::grows`]):
+//! last when it measured that. From these free bytes, the leader subtracts the entries that the follower has yet to
+//! write, and the commands *in flight*: those that the leader has accepted and not answered yet. With the result, the
+//! leader decides about each command that makes the tree grow ([`keelfs_fs::Command::grows`]), before proposing it:
 //!
-//! | its own disk | a majority has space | then |
+//! | the leader's disk | a majority has space | then |
 //! |---|---|---|
 //! | has space | yes, or no majority responds at all | propose |
 //! | has space | no | refuse: `NoSpace` |
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! All other commands are always proposed, and use the *reserve*: space that the log has set aside for a full disk
-//! ([`keelfs_log::FreeSpace`]). Above all these commands are deletions, so that a full cluster can be emptied. If a
-//! leader's reserve is used up too, it proposes nothing until there is space or another node leads.
+//! Commands that do not make the tree grow are proposed even on full disks. Most important are deletions, by which a
+//! full cluster can be emptied. These commands use the *reserve*: space that the log has set aside for a full disk
+//! ([`keelfs_log::FreeSpace`]). If a leader's reserve is used up too, it proposes nothing until there is space or
+//! another node leads.
 //!
-//! A follower without space accepts entries until only the last segment of its reserve is left. Then it reports this
-//! instead of accepting them. It continues to vote, and catches up when it has space again, or has freed the data of
+//! A follower without space accepts entries until only the last segment of its reserve is left. Then it answers
+//! further entries with "full". It continues to vote, and catches up when it has space again, or has freed the data of
 //! the files that were deleted in the meantime.
 //!
-//! While a witness is full, a node that is far behind counts as full too. Otherwise entries would use up the reserve of
-//! the witness, and nothing could be committed until that node has caught up.
+//! While a witness is full, a node that is far behind counts as full too. A witness frees bodies only when enough data
+//! nodes have them, so it may be waiting for that node. More entries would then use up the witness's reserve, and
+//! nothing could be committed until the node has caught up.
 //!
 //! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their
 //! disks differ.
@@ -45,14 +48,14 @@ use tokio::sync::Notify;
 pub const RECORD_BYTES: usize = 168;
 /// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
-/// The space that only votes may use.
+/// The last part of the reserve, which only votes and the few entries that Raft itself creates may use.
 const VOTES_BYTES: u64 = 1 << 20;
 /// A follower counts as lagging for so long after it has refused entries. The leader sends them again within this time.
 const LAGGING_TIME: Duration = Duration::from_secs(10);
-/// How long a measurement of the own disk is used.
+/// How long a measurement of this node's disk is reused.
 const MEASURE_AGAIN: Duration = Duration::from_millis(50);
-/// With less space than this, every use measures again, and space is reclaimed as soon as possible.
-const NEAR_BYTES: u64 = 256 << 20;
+/// A disk with less space is nearly full: no measurement is reused, and unused bodies are freed as soon as possible.
+const NEARLY_FULL_BYTES: u64 = 256 << 20;
 /// A peer whose last report is older than this counts as unreachable.
 pub const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// How long a full leader tries to transfer leadership.
@@ -84,7 +87,7 @@ pub struct Disks {
     /// Bytes of entries that were accepted from a leader and may not be written yet.
     accepted: AtomicU64,
     known: Mutex<KnownSpace>,
-    /// Notified when this node has had no space for data of the leader.
+    /// Notified when this node has had no space for entries or a Raft snapshot of the leader.
     shortage: Notify,
 }
 
@@ -96,9 +99,9 @@ struct KnownSpace {
     /// When this node last refused entries.
     refused: Option<Instant>,
     /// Since when this node, as the leader, tries to transfer leadership.
-    transferring: Option<Instant>,
-    /// When this node made its first decision as the leader.
-    deciding: Option<Instant>,
+    transferring_since: Option<Instant>,
+    /// When this node, as the leader, first decided about a command. It stands for the start of the leadership.
+    first_decision: Option<Instant>,
 }
 
 impl Disks {
@@ -117,7 +120,7 @@ impl Disks {
     pub fn free_space(&self) -> FreeSpace {
         let mut measured = self.measured.lock();
         match *measured {
-            Some((at, space)) if at.elapsed() < MEASURE_AGAIN && space.free > NEAR_BYTES => space,
+            Some((at, space)) if at.elapsed() < MEASURE_AGAIN && space.free > NEARLY_FULL_BYTES => space,
             _ => {
                 let space = self.log.free_space();
                 *measured = Some((Instant::now(), space));
@@ -126,8 +129,10 @@ impl Disks {
         }
     }
 
-    /// What this node reports to the leader about its disk. The last written entry is read before the free space, so
-    /// that the leader counts entries that are written meanwhile twice, and does not miss them.
+    /// What this node reports to the leader about its disk.
+    ///
+    /// The leader subtracts the entries after `durable` from `free`. So `durable` is read first: an entry that is
+    /// written between the two reads is then counted twice, whereas in the other order it would not be counted at all.
     pub fn report(&self) -> DiskReport {
         let durable = self.log.state().durable.map_or(0, |id| id.index);
         DiskReport { free: self.free_space().free, durable }
@@ -146,8 +151,8 @@ impl Disks {
         self.free_space().free < FULL_BYTES
     }
 
-    /// Whether users find the disk full. That happens a little before [`Disks::is_full`], because a user's write
-    /// already counts as in flight when the leader decides about it.
+    /// Whether the largest write of a user would be refused. That happens a little before [`Disks::is_full`], because
+    /// the write itself already counts as in flight when the leader decides about it.
     pub fn refuses_writes(&self) -> bool {
         self.free_space().free < FULL_BYTES + BODY_BYTES_MAX as u64
     }
@@ -159,23 +164,24 @@ impl Disks {
     }
 
     pub fn is_nearly_full(&self) -> bool {
-        self.free_space().free < NEAR_BYTES
+        self.free_space().free < NEARLY_FULL_BYTES
     }
 
-    /// As a follower, reserve space for so many bytes of entries. `None`: they do not fit, together with the entries
-    /// that are accepted and not written yet. Keep the result until the entries are durable.
+    /// As a follower, set space aside for so many bytes of entries. `None`: they do not fit, together with the entries
+    /// that are accepted and not written yet. The caller must keep the result until the entries are durable.
     ///
-    /// Entries without bodies free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs
-    /// no space.
+    /// Entries with bodies must leave the last segment of the reserve. Entries without bodies may be deletions that
+    /// free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs no space.
     pub fn accept(self: &Arc<Disks>, bytes: u64, with_bodies: bool) -> Option<Accepted> {
-        let before = self.accepted.fetch_add(bytes, Ordering::AcqRel);
+        // Count the bytes at once. If they do not fit, dropping `accepted` subtracts them again.
+        let accepted_before = self.accepted.fetch_add(bytes, Ordering::AcqRel);
         let accepted = Accepted { disks: self.clone(), bytes };
         if bytes == 0 {
             return Some(accepted);
         }
         let space = self.free_space();
         let usable = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
-        let fits = before + bytes <= usable;
+        let fits = accepted_before + bytes <= usable;
         self.known.lock().refused = (!fits).then(Instant::now);
         if !fits {
             self.note_shortage();
@@ -183,17 +189,18 @@ impl Disks {
         fits.then_some(accepted)
     }
 
-    /// Note that this node had no space for entries or a snapshot of the leader.
+    /// Note that this node had no space for entries or a Raft snapshot of the leader.
     pub fn note_shortage(&self) {
         self.shortage.notify_one();
     }
 
-    /// Wait for a shortage, unless there was one since the last call.
+    /// Wait for the next [`Disks::note_shortage`]. Returns at once if there was one since this function last returned.
     pub async fn shortage(&self) {
         self.shortage.notified().await;
     }
 
-    /// Whether this node lags behind, because it cannot accept entries or has recently refused some.
+    /// Whether this node lags behind for lack of space: the largest message with entries would not fit, or the node has
+    /// recently refused entries.
     pub fn lags_behind(&self) -> bool {
         self.free_space().with_reserve < FRAME_BODY_BYTES_MAX as u64
             || self.known.lock().refused.is_some_and(|at| at.elapsed() < LAGGING_TIME)
@@ -212,12 +219,12 @@ impl Disks {
         self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
     }
 
-    /// Decide with `is_full`, which gets a node and its free bytes.
+    /// Decide about a command. `is_full` gets a node and its free bytes, and says whether the node counts as full.
     fn decide_by(&self, voters: &Voters, in_flight: u64, is_full: impl Fn(NodeId, u64) -> bool) -> Decision {
-        let deciding_since = *self.known.lock().deciding.get_or_insert_with(Instant::now);
-        let is_new_leader = deciding_since.elapsed() < SILENT_AFTER;
+        let first_decision = *self.known.lock().first_decision.get_or_insert_with(Instant::now);
+        let is_new_leader = first_decision.elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {
-            // A new leader assumes that disks without a report have space.
+            // A new leader may not have got the node's first report yet, and assumes that the node has space.
             None if is_new_leader => DiskState::HasSpace,
             None => DiskState::Silent,
             Some(bytes) if is_full(node, bytes) => DiskState::Full,
@@ -225,12 +232,14 @@ impl Disks {
         })
     }
 
-    /// Note that this leader should transfer leadership. `true`: this may still succeed, and proposers should look for
-    /// the new leader. `false`: no other node has taken over for some time, so the cluster counts as full.
+    /// Note that this leader should transfer leadership, which a background task then does (`storage::housekeeping`).
+    ///
+    /// Returns `true` while the transfer may still succeed, so that proposers should look for the new leader. Returns
+    /// `false` if no other node has taken over within [`TRANSFER_TIME`], so that the cluster counts as full.
     pub fn begin_transfer(&self) -> bool {
         let mut known = self.known.lock();
-        let since = &mut known.transferring;
-        // Begin a new attempt, unless one is in progress or has failed recently.
+        let since = &mut known.transferring_since;
+        // An attempt lasts for `TRANSFER_TIME`. If it fails, the next one begins after a pause of twice that time.
         if since.is_none_or(|since| since.elapsed() > 3 * TRANSFER_TIME) {
             *since = Some(Instant::now());
         }
@@ -238,14 +247,14 @@ impl Disks {
     }
 
     pub fn is_transferring(&self) -> bool {
-        self.known.lock().transferring.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
+        self.known.lock().transferring_since.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
     }
 
     /// Note that this node does not lead, and forget the times of its leadership.
     pub fn does_not_lead(&self) {
         let mut known = self.known.lock();
-        known.transferring = None;
-        known.deciding = None;
+        known.transferring_since = None;
+        known.first_decision = None;
     }
 
     /// Whether the node has reported space on its disk.
@@ -270,7 +279,7 @@ impl Disks {
         self.known.lock().witnesses.contains(&node)
     }
 
-    /// Whether this peer lacks many committed entries.
+    /// Whether this peer lacks many bytes of committed entries, or entries that this node has purged already.
     fn is_far_behind(&self, node: NodeId) -> bool {
         let Some((_, report)) = self.known.lock().peers.get(&node).copied() else { return false };
         let durable = report.durable;
@@ -279,7 +288,8 @@ impl Disks {
         needs_snapshot || self.log.bytes_since(durable).saturating_sub(uncommitted) >= BEHIND_BYTES
     }
 
-    /// The bytes that a majority has space for, as far as this node knows.
+    /// The bytes that a majority has space for, as far as this node knows. A voter without a recent report counts as
+    /// full. Before there are voters, only this node's disk counts.
     pub fn writable(&self, voters: &Voters) -> u64 {
         if voters.is_empty() {
             self.free_space().free
@@ -317,14 +327,14 @@ impl Drop for Accepted {
     }
 }
 
-/// The table in the comment of this module.
+/// Decide by the table at the top of this file. `own` is the leader, and `state` tells the state of each voter's disk.
 fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> Decision {
     let majority_has_space = voters.have_majority(|node| state(node) == DiskState::HasSpace);
     let majority_responds = voters.have_majority(|node| state(node) != DiskState::Silent);
     let leader_has_space = state(own) == DiskState::HasSpace;
     match (leader_has_space, majority_has_space) {
         (true, true) => Decision::Propose,
-        // Nothing can be committed now. The caller's timeout decides, as for all commands.
+        // The cluster lacks a majority, not space. So the command waits until the caller's timeout, like any other.
         (true, false) if !majority_responds => Decision::Propose,
         (false, true) => Decision::Transfer,
         _ => Decision::Refuse,
@@ -387,7 +397,7 @@ mod tests {
         report(2, 0);
         report(3, 1 << 30);
         assert_eq!(disks.decide(&voters, 0), Decision::Propose, "4 and 5 may have space");
-        disks.known.lock().deciding = Instant::now().checked_sub(SILENT_AFTER);
+        disks.known.lock().first_decision = Instant::now().checked_sub(SILENT_AFTER);
         assert_eq!(disks.decide(&voters, 0), Decision::Refuse, "they are unreachable, and 2 would be needed");
         disks.does_not_lead();
         report(4, 0);

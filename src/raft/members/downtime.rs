@@ -4,16 +4,16 @@
 //! to expire in ten minutes, and the power fails for an hour. The file should expire when the cluster starts again, and
 //! not ten minutes later.
 //!
-//! So each node records the last cluster time that it has seen, with the time of its own wall clock. Before a leader
-//! stamps its first entry, it asks the voters what the cluster time would be now, unless it has seen a stamp itself a
-//! moment ago. It continues from the latest time that a majority confirms. Nothing expires early as long as fewer than
-//! a majority of the clocks are wrong.
+//! So each node records the last cluster time that it has seen, with the time of its own wall clock. From that record,
+//! it can compute what the cluster time would be now. Before a leader stamps its first entry, it asks the voters for
+//! that time, and continues from the latest time that a majority confirms. Nothing expires early as long as fewer than
+//! a majority of the clocks are wrong. A leader that has itself seen a stamp a moment ago does not ask.
 //!
-//! A record is valid for one term only. Within a term, cluster time passes like real time. Between two terms it may
-//! have stood still. A record of the earlier term would then give too late a time, and deadlines that were set in the
-//! later term would pass early. So the leader names the term of the last stamp that it has applied, and nodes that have
-//! seen no stamp of that term do not answer. Cost: if all nodes stop within a second after an election, the downtime is
-//! not counted.
+//! A record is valid for one term only. Within a term, cluster time passes like real time, but between two terms it may
+//! have stood still. Suppose that it stood still for 2 s between the terms 4 and 5. A record from term 4 then gives a
+//! time that is 2 s ahead, and the deadlines that were set in term 5 would pass 2 s early. So the leader names the term
+//! of the last stamp that it has applied, and only nodes that have seen a stamp of that term answer. Cost: records are
+//! written once a second, so if all nodes stop within a second after an election, the downtime is not counted.
 //!
 //! Nodes of an older release refuse the question, which counts as no answer.
 
@@ -34,8 +34,8 @@ use std::time::{Duration, Instant};
 
 /// How often the last stamp is recorded.
 const RECORD_EVERY: Duration = Duration::from_secs(1);
-/// After a reboot, the wall clock is set from a hardware clock that counts whole seconds. So it may be off by this
-/// much.
+/// After a reboot, the wall clock is set from a hardware clock that counts whole seconds, so it may be off by this
+/// much. This much is subtracted from a downtime, so that no file expires early.
 const WALL_CLOCK_GRAIN: Duration = Duration::from_secs(1);
 /// If the wall clock moves by so much against the monotonic clock, somebody has set it.
 const JUMP: Duration = Duration::from_millis(100);
@@ -67,13 +67,19 @@ impl SeenStamp {
     }
 }
 
-/// The content of the sidecar file `clock`: the last stamp that this node has seen.
+/// The content of the file `log/clock`: the last stamp that this node has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ClockRecord {
     term: u64,
     cluster: ClusterTime,
     /// When the stamp was seen, since 1970.
     wall: Duration,
+}
+
+/// A record that must be written.
+struct RecordWrite {
+    record: ClockRecord,
+    must_be_durable: bool,
 }
 
 /// The record that was last handed to the disk.
@@ -88,8 +94,8 @@ struct SavedRecord {
 pub struct Downtime {
     log: Log,
     published: Arc<Published>,
-    /// The last entry in the log when this process started. The entries up to it are applied long after they were
-    /// stamped, so they say nothing about the time.
+    /// The last entry in the log when this process started. The entries up to there are replayed long after they were
+    /// stamped, so their stamps say nothing about the present time.
     last_at_start: u64,
     seen: Mutex<Option<SeenStamp>>,
     saved: Mutex<Option<SavedRecord>>,
@@ -119,11 +125,12 @@ impl Downtime {
     pub async fn run(&self, metrics: &SharedMetrics) -> Infallible {
         loop {
             until_next(RECORD_EVERY).await;
-            let Some((record, durable)) = self.observe(metrics.now().current_term) else { continue };
+            let term = metrics.now().current_term;
+            let Some(RecordWrite { record, must_be_durable }) = self.observe_last_stamp(term) else { continue };
             let log = self.log.clone();
             let written = blocking(move || {
                 let bytes = payload::encode_formatted("clock", &record).map_err(io_error)?;
-                log.write_clock_file(&bytes, durable)
+                log.write_clock_file(&bytes, must_be_durable)
             });
             if let Err(e) = written.await {
                 tracing::debug!("cannot record the cluster time: {e}");
@@ -131,9 +138,9 @@ impl Downtime {
         }
     }
 
-    /// Remember the last stamp, if it is of the current term. Returns the record to write, and whether the write must
-    /// be durable. `None`: there is nothing new to write.
-    fn observe(&self, term: u64) -> Option<(ClockRecord, bool)> {
+    /// Remember the last applied stamp, if it is of the current term `term`, and was not merely replayed at the start.
+    /// Returns what must be written to disk. `None`: there is nothing new to write.
+    fn observe_last_stamp(&self, term: u64) -> Option<RecordWrite> {
         let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.last_at_start)?;
         *self.seen.lock() = Some(SeenStamp { term, cluster: stamp.cluster, at: SeenAt::Monotonic(stamp.at) });
 
@@ -145,22 +152,24 @@ impl Downtime {
         let was_clock_set = saved.is_none_or(|saved| saved.clock_offset.abs_diff(clock_offset) >= JUMP);
         let is_first_of_term = saved.is_none_or(|saved| saved.record.term != term);
         let has_time_advanced = saved.is_none_or(|saved| saved.record.cluster != record.cluster);
-        // A write that is not durable may be undone by a power failure. Usually the older record gives the same answer.
-        // But a record of another term gives none, and a record from before the wall clock was set gives a wrong one.
+        // If a power failure undoes a write that is not durable, the previous record remains. That usually does no
+        // harm, because both records lead to the same cluster time. But a record of an earlier term is useless, and a
+        // record from before the wall clock was set leads to a wrong time.
         let must_be_durable = was_clock_set || is_first_of_term;
         if !must_be_durable && !has_time_advanced {
             return None;
         }
         *saved = Some(SavedRecord { record, clock_offset });
-        Some((record, must_be_durable))
+        Some(RecordWrite { record, must_be_durable })
     }
 
-    /// The cluster time now, if it had not stopped since the last stamp, which is of `term`. `None`: unknown here.
+    /// What the cluster time would be now if it had kept advancing since the last stamp that this node has seen.
+    /// `None`: this node has seen no stamp, or its last one is not of `term`.
     pub fn time_now(&self, term: u64) -> Option<ClusterTime> {
         self.seen.lock().filter(|seen| seen.term == term).map(SeenStamp::now)
     }
 
-    /// Whether this process has seen the last stamp recently.
+    /// Whether this process has seen a stamp of `term` so recently that there was only a failover, and no downtime.
     pub fn has_just_seen(&self, term: u64) -> bool {
         let is_recent = |seen: &SeenStamp| matches!(seen.at, SeenAt::Monotonic(at) if at.elapsed() < DOWNTIME_MIN);
         self.seen.lock().is_some_and(|seen| seen.term == term && is_recent(&seen))

@@ -8,8 +8,8 @@
 //! * [`admission`] keeps a node with a lost or outdated disk from voting.
 //! * [`changes`] decides which changes of the membership are safe.
 //! * [`disks`] decides whether the members have space for a command.
-//! * [`downtime`] lets a new leader learn from the members how much time has passed.
-//! * [`retention`] says which bodies this node must keep.
+//! * [`downtime`] lets a new leader learn from the members how much time has passed without a leader.
+//! * [`retention`] says which bodies this node must keep, which are fewer on a witness.
 
 pub mod admission;
 pub mod catching_up;

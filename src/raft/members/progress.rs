@@ -16,18 +16,21 @@ pub fn responding(metrics: &RaftMetrics<Types>, within: Duration) -> BTreeSet<No
     others.chain([metrics.id]).collect()
 }
 
-/// How long ago each other member has responded, if it ever has.
+/// How long ago each other member last responded. Members that have never responded are left out.
 pub fn silences(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = (NodeId, Duration)> + '_ {
+    // `heartbeat` is an optional map from each member to the time of its last response.
     let others = metrics.heartbeat.iter().flatten().filter(|(node, _)| **node != metrics.id);
-    others.filter_map(|(node, at)| Some((*node, at.as_ref()?.elapsed())))
+    others.filter_map(|(node, responded_at)| Some((*node, responded_at.as_ref()?.elapsed())))
 }
 
-/// The index up to which another member is known to have this log on its disk.
+/// The index up to which another member is known to have this node's log on its disk. `None`: nothing is known.
 pub fn matched(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
-    Some(metrics.replication.as_ref()?.get(&node)?.as_ref()?.index)
+    let matched_by_node = metrics.replication.as_ref()?;
+    let last_matched = matched_by_node.get(&node)?.as_ref()?;
+    Some(last_matched.index)
 }
 
-/// How many entries of this log the member is not known to have. `None`: it is not known to have any.
+/// The member's *lag*: how many of this node's entries it may still lack. `None`: it is not known to have any entry.
 pub fn lag(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
     if node == metrics.id {
         return Some(0);
@@ -35,15 +38,16 @@ pub fn lag(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
     Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched(metrics, node)?))
 }
 
-/// The bytes of the entries up to `applied` that each other member lacks, as far as this log has them.
+/// For each other member, the bytes of the entries up to `applied` that it lacks. Purged entries are not counted.
 pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
-    let others = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
-    let lacking = |matched| log.bytes_since(matched).saturating_sub(log.bytes_since(applied.0));
-    others.map(|(node, matched)| (*node, lacking(matched.map_or(0, |id| id.index)))).collect()
+    let Some(matched_by_node) = &metrics.replication else { return BTreeMap::new() };
+    let others = matched_by_node.iter().filter(|(node, _)| **node != metrics.id);
+    let applied_bytes_after = |index| log.bytes_since(index).saturating_sub(log.bytes_since(applied.0));
+    others.map(|(node, matched)| (*node, applied_bytes_after(matched.map_or(0, |id| id.index)))).collect()
 }
 
-/// The voter that should lead after this node: one of the `able` ones that has responded within this time, and of these
-/// the one with the smallest lag.
+/// The voter that should lead after this node: the one with the smallest lag among those that have responded within the
+/// time `within`, and fulfil the caller's condition `able`.
 pub fn successor(metrics: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let voters = Voters::of(&metrics.membership_config).all();
     let responding = responding(metrics, within);

@@ -2,35 +2,40 @@
 //! only the live bodies above the *horizon*, the log index up to which enough data nodes have them
 //! (`replica::witnesses`).
 //!
-//! The state says which nodes are witnesses, and where the horizon is. But a witness's own state may be too old: a full
-//! witness cannot accept the entry that would let it free space, and a new one may get a snapshot from before it was
-//! added. So the leader also sends the horizon directly to each witness.
+//! The state says which nodes are witnesses, and where the horizon is. But a witness's own state may be too old in two
+//! cases:
+//!
+//! * A witness with a full disk cannot store the entry that raises the horizon, and so could never free space.
+//! * A new witness may get a Raft snapshot from before it was added, and would take itself for a data node.
+//!
+//! So the leader also sends the horizon directly to each witness, which uses the higher of the two horizons.
 
 use keelfs_fs::{LogIndex, State};
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
 
+/// Knows the horizon, if this node is a witness.
 pub struct Retention {
     own: NodeId,
     /// The highest horizon that a leader has sent. Only witnesses get one.
-    heard: Mutex<Option<LogIndex>>,
+    from_leader: Mutex<Option<LogIndex>>,
 }
 
 impl Retention {
     pub fn new(own: NodeId) -> Retention {
-        Retention { own, heard: Mutex::default() }
+        Retention { own, from_leader: Mutex::default() }
     }
 
     /// Note a committed horizon that the leader has sent. This also tells the node that it is a witness.
     pub fn hear(&self, horizon: LogIndex) {
-        let mut heard = self.heard.lock();
-        *heard = Some(horizon).max(*heard);
+        let mut from_leader = self.from_leader.lock();
+        *from_leader = Some(horizon).max(*from_leader);
     }
 
     /// The newest horizon that this witness knows. `None`: this node is a data node.
     pub fn horizon(&self, state: &State) -> Option<LogIndex> {
-        let applied = state.is_witness(self.own).then(|| state.horizon());
-        applied.max(*self.heard.lock())
+        let from_state = state.is_witness(self.own).then(|| state.horizon());
+        from_state.max(*self.from_leader.lock())
     }
 
     /// This node needs no body below this index.

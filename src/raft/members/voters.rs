@@ -4,7 +4,8 @@ use crate::base::types::StoredMembership;
 use keelfs_net::NodeId;
 use std::collections::BTreeSet;
 
-/// The voters: one set, or two while they change. Then a majority of each set counts.
+/// The voters of a membership. Usually they are one set. During a change of the voters, there are the old set and the
+/// new set (joint consensus), and a decision needs a majority in each of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters(Vec<BTreeSet<NodeId>>);
 
@@ -13,6 +14,7 @@ impl Voters {
         Voters(membership.membership().get_joint_config().clone())
     }
 
+    /// Whether there is no set of voters, because this node knows no membership yet.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -34,8 +36,10 @@ impl Voters {
     /// The greatest value that a majority reaches or exceeds. For example, three voters with the values 10, 20 and 30
     /// reach 20. Voters without a value do not count. `None`: no majority has a value.
     pub fn reached<T: Ord>(&self, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
-        // `None` is less than any value, so a set without a majority makes the result `None`.
-        self.0.iter().map(|voters| reached_by_set(voters, &value)).min().flatten()
+        // Both sets must reach the value, so the lower result counts. `None` is less than any value, so a set without a
+        // majority makes the result `None`.
+        let reached_by_each_set = self.0.iter().map(|voters| reached_by_set(voters, &value));
+        reached_by_each_set.min().unwrap_or(None)
     }
 }
 
@@ -43,6 +47,7 @@ impl Voters {
 fn reached_by_set<T: Ord>(voters: &BTreeSet<NodeId>, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
     let mut descending: Vec<T> = voters.iter().filter_map(|node| value(*node)).collect();
     descending.sort_unstable_by(|a, b| b.cmp(a));
+    // The values up to this position belong to the smallest majority, such as the first three of five.
     descending.into_iter().nth(voters.len() / 2)
 }
 

@@ -5,13 +5,16 @@
 //! change, two sets of voters count (joint consensus), so any number of them may change together, and two majorities
 //! always have a common node. (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
 //!
-//! Refusals are decided here, before openraft is asked. openraft would begin a change that the remaining voters cannot
-//! finish, and until they can, nothing else would be committed either. So only members that have responded since the
-//! request count as alive.
+//! This module refuses unsafe changes before openraft is asked. For example, one of three voters is down, and the
+//! operator removes another one. openraft would begin that change, although the two remaining voters have no majority
+//! to finish it, and no other entry could be committed until the failed node is back. To prevent that, a member counts
+//! as alive only if it has responded since the change was requested.
 //!
-//! Decision: the membership itself records the target role of each learner, and every leader acts on it. So `join` does
-//! not wait until the new node has caught up, and a change of leaders does not matter. A change that was interrupted,
-//! with two sets of voters, is finished by the next leader.
+//! Witnesses add a second rule. They free old bodies, so the data nodes must remain a majority of the voters.
+//!
+//! Decision: the membership itself records what each learner is to become, its *target role*, and every leader acts on
+//! that. So `join` need not wait until the new node has caught up, and a change of leaders does not matter. If a leader
+//! fails while there are two sets of voters, the next leader finishes the change.
 
 use super::catching_up::{BEHIND_BYTES, CLOSE_BYTES};
 use super::disks::Disks;
@@ -29,7 +32,8 @@ use openraft::{ChangeMembers, RaftMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A learner that lacks at most so many entries has caught up, unless they are large. The rest is in flight.
+/// A learner that lacks at most so many entries has caught up, unless they are large. A busy cluster always has some
+/// entries in flight, so the lag may never reach 0.
 const LAG_ENTRIES_MAX: u64 = 256;
 /// A member that lacks so many entries is far behind. With fewer, it may be only a moment behind.
 const BEHIND_ENTRIES: u64 = 5000;
@@ -50,7 +54,7 @@ pub enum MemberError {
     InProgress,
 }
 
-/// On the wire, a refusal is its text.
+/// Between nodes, a refusal travels as its text, so `InProgress` is recognized by its text too.
 impl From<String> for MemberError {
     fn from(why: String) -> MemberError {
         if why == IN_PROGRESS { MemberError::InProgress } else { MemberError::Refused(why) }
@@ -86,14 +90,14 @@ pub struct MembershipView {
     /// The responding members that can store the next change now: they are neither full nor far behind. The others
     /// still vote, but a majority that depends on them commits no data.
     pub ready: BTreeSet<NodeId>,
-    /// How many entries of this log each member is not known to have.
+    /// How many of the leader's entries each member may still lack. Not listed: members of unknown progress.
     pub lags: BTreeMap<NodeId, u64>,
     /// How many bytes of applied entries each other member lacks.
     pub lacking_bytes: BTreeMap<NodeId, u64>,
-    /// The members for which the state has recorded a start.
+    /// The members that have run at least once: the state has recorded a start of their process.
     pub started: BTreeSet<NodeId>,
     pub witnesses: BTreeSet<NodeId>,
-    /// The data nodes that are known to have all bodies that witnesses may free.
+    /// The data nodes that *cover* the bodies that witnesses may free: they are known to have all of these bodies.
     pub covering: BTreeSet<NodeId>,
 }
 
@@ -132,7 +136,7 @@ impl MembershipView {
     }
 
     /// The member with this id, or a refusal that lists the members.
-    fn known(&self, node: NodeId) -> Result<&Member, MemberError> {
+    fn must_be_member(&self, node: NodeId) -> Result<&Member, MemberError> {
         let list = || listed(self.nodes.keys());
         self.nodes.get(&node).ok_or_else(|| format!("node {node} is not a member: the members are {}", list()).into())
     }
@@ -154,19 +158,20 @@ impl MembershipView {
         )))
     }
 
-    /// Whether the member can store a change of the membership. A full node has a reserve for that, unless it is
-    /// behind.
+    /// Whether the member can store the entry that changes the membership. A member with a full disk can do so too,
+    /// because it has a reserve for such entries, but only if it lacks no earlier entry.
     pub fn can_follow(&self, node: NodeId) -> bool {
         self.ready.contains(&node) || (self.responding.contains(&node) && self.lags.get(&node) == Some(&0))
     }
 
-    /// Check that a majority of these voters can store changes. If the present voters have no such majority either, it
-    /// is enough that the change of the membership itself can be committed.
+    /// Check that a majority of these future voters is ready: neither full nor far behind.
     fn must_stay_ready(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let ready = voters.intersection(&self.ready).count();
-        let is_full_anyway = !self.voters.have_majority(|node| self.ready.contains(&node));
-        let following = voters.iter().filter(|node| self.can_follow(**node)).count();
-        if ready > voters.len() / 2 || (is_full_anyway && following > voters.len() / 2) {
+        // If the present voters have no ready majority either, the change makes nothing worse. It is then enough that
+        // a majority of the future voters can store the change itself.
+        let is_blocked_already = !self.voters.have_majority(|node| self.ready.contains(&node));
+        let able_to_store_change = voters.iter().filter(|node| self.can_follow(**node)).count();
+        if ready > voters.len() / 2 || (is_blocked_already && able_to_store_change > voters.len() / 2) {
             return Ok(());
         }
         Err(MemberError::Refused(format!(
@@ -180,17 +185,18 @@ impl MembershipView {
     /// Check that a majority of these voters has the bodies that witnesses have freed, or can get them.
     fn must_keep_data(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let data_nodes = voters - &self.witnesses;
-        if data_nodes == *voters {
+        let has_no_witness = data_nodes == *voters;
+        if has_no_witness {
             return Ok(());
         }
         must_outnumber(data_nodes.len(), voters.len() - data_nodes.len(), what, SHRINK_ADVICE)?;
-        // A data node that lacks the bodies can get them, unless it does not respond.
+        // A data node that lacks the bodies can fetch them from its peers, but only if it is running.
         let not_covering = &data_nodes - &self.covering;
-        let lacking = &not_covering - &self.responding;
-        if data_nodes.len() - lacking.len() > voters.len() / 2 {
+        let without_bodies = &not_covering - &self.responding;
+        if data_nodes.len() - without_bodies.len() > voters.len() / 2 {
             return Ok(());
         }
-        let lacking = listed(&lacking);
+        let lacking = listed(&without_bodies);
         Err(format!("{what} would leave too few copies of older data: first start node {lacking}, or replace it")
             .into())
     }
@@ -200,7 +206,8 @@ impl MembershipView {
         self.voters.all().into_iter().filter(|voter| Some(*voter) != instead).chain([node]).collect()
     }
 
-    /// The kind of a new node for which none was chosen.
+    /// The kind of a new node for which the operator has chosen none: a witness if it replaces a witness, and otherwise
+    /// a data node.
     pub fn default_kind(&self, becomes: TargetRole) -> NodeKind {
         match becomes {
             TargetRole::Instead(old) if self.witnesses.contains(&old) => NodeKind::Witness,
@@ -208,8 +215,8 @@ impl MembershipView {
         }
     }
 
-    /// Check that the data nodes would still outnumber the witnesses with one more witness, which could otherwise never
-    /// become a voter. Learners that will become voters count already.
+    /// Check the addition of a witness with this target role. The data nodes must still outnumber the witnesses
+    /// afterwards, or the new witness could never become a voter.
     pub fn may_add_witness(&self, becomes: TargetRole) -> Result<(), MemberError> {
         let replaces_witness = self.default_kind(becomes) == NodeKind::Witness;
         if replaces_witness {
@@ -248,10 +255,10 @@ impl MembershipView {
 
     /// Check a change of a member's address. Returns the member with its new address, or `None` if it has that already.
     ///
-    /// The voters stay the same, so this needs no joint consensus. It is safe as long as nobody starts a node twice: an
-    /// address only says where to connect, and both ends check which node responds there.
+    /// The voters stay the same, so this needs no joint consensus. An address only says where to connect, and both ends
+    /// of a connection check the other's node id. So the change is safe unless two processes run with the same id.
     pub fn may_move(&self, node: NodeId, address: &NodeAddress) -> Result<Option<Member>, MemberError> {
-        let member = self.known(node)?;
+        let member = self.must_be_member(node)?;
         if let Some(other) = self.node_at(address, Some(node)) {
             return Err(format!("{address} is node {other}'s address: give node {node} one of its own").into());
         }
@@ -259,7 +266,7 @@ impl MembershipView {
             return Ok(None);
         }
         self.must_be_settled()?;
-        // Otherwise the change would wait in the log, and block all others.
+        // Without a majority, the entry of this change would wait in the log, and block all later changes.
         self.must_live(&self.voters.all(), &format!("moving node {node}"))?;
         Ok(Some(Member { address: address.to_string(), ..member.clone() }))
     }
@@ -268,7 +275,7 @@ impl MembershipView {
     pub fn may_add(&self, address: &NodeAddress, becomes: TargetRole) -> Result<(), MemberError> {
         let replaced = match becomes {
             TargetRole::Instead(old) => {
-                self.known(old)?;
+                self.must_be_member(old)?;
                 Some(old)
             }
             TargetRole::Voter | TargetRole::Learner => None,
@@ -295,13 +302,13 @@ impl MembershipView {
 
     /// Check the promotion of a learner to a voter.
     pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
-        self.must_be_ready(node)?;
+        self.must_be_promotable(node)?;
         self.must_keep_data(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
     /// Check that this learner runs and has caught up, and that the voters would work with it.
-    fn must_be_ready(&self, node: NodeId) -> Result<(), MemberError> {
-        self.known(node)?;
+    fn must_be_promotable(&self, node: NodeId) -> Result<(), MemberError> {
+        self.must_be_member(node)?;
         self.must_be_settled()?;
         if !self.responding.contains(&node) || !self.started.contains(&node) {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
@@ -316,11 +323,12 @@ impl MembershipView {
     /// Check the removal of these members: either only voters, or only learners.
     pub fn may_remove(&self, nodes: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         for node in nodes {
-            self.known(*node)?;
+            self.must_be_member(*node)?;
         }
         self.must_be_settled()?;
         let voters = self.voters.all();
-        if nodes.is_disjoint(&voters) {
+        let are_all_learners = nodes.is_disjoint(&voters);
+        if are_all_learners {
             return Ok(());
         }
         if let Some(learner) = nodes.difference(&voters).next() {
@@ -356,17 +364,18 @@ impl MembershipView {
         let after = self.voters_with(node, instead);
         // Nobody sees the text of these refusals.
         let what = "this";
-        let is_safe = self.must_be_ready(node).is_ok()
+        let is_safe = self.must_be_promotable(node).is_ok()
             && self.must_live(&after, what).is_ok()
             && self.must_keep_data(&after, what).is_ok();
         is_safe.then_some(MembershipStep::Promote { node, instead })
     }
 }
 
-/// Whether a member needs a snapshot, or lacks many entries or many bytes.
+/// Whether a member needs a Raft snapshot, or lacks many entries or many bytes.
 fn is_far_behind(metrics: &RaftMetrics<Types>, lacking_bytes: &BTreeMap<NodeId, u64>, node: NodeId) -> bool {
     let last = metrics.last_log_index.unwrap_or(0);
     let lag = lag(metrics, node).unwrap_or(last);
+    // The member lacks entries that this node has purged, and can no longer send.
     let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last - lag);
     let lacks_many_bytes = lacking_bytes.get(&node).is_some_and(|bytes| *bytes >= BEHIND_BYTES);
     needs_snapshot || lag >= BEHIND_ENTRIES || lacks_many_bytes
@@ -390,10 +399,12 @@ fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
 
 pub type Changes = ChangeMembers<NodeId, Member>;
 
-/// Translate openraft's error about a change of the membership, which may have been made nevertheless.
+/// Translate openraft's error about a change of the membership. The main question is whether anything was changed.
 ///
-/// `checked` is the entry of the membership for which the change was checked, and `now` is the entry of the current
-/// membership. If they differ, the first of the change's two steps may have been made.
+/// openraft changes the voters in two steps: one entry with both sets of voters, and then one with only the new set. An
+/// error may come from either step. `checked` is the entry of the membership for which the change was checked, and
+/// `now` is the entry of the current membership. If they are equal, nothing was changed. If they differ, the first
+/// step may have been made.
 pub fn why_not(
     error: RaftError<Types, ClientWriteError<Types>>,
     checked: Option<LogId>,
@@ -406,6 +417,7 @@ pub fn why_not(
     match error {
         // The entry was appended, and may be committed under another leader.
         ClientWriteError::LogEntryDiscarded(_) => TryError::Unknown.into(),
+        // The first step expected the checked membership, and another change had replaced that.
         ClientWriteError::PreconditionFailed(PreconditionFailed::LastMembershipLogIdMismatch { expected, .. })
             if expected == checked =>
         {
