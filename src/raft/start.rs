@@ -202,8 +202,8 @@ fn spawn_tasks(
     spawn(raft, parts, join_elections);
     spawn(raft, parts, |_, parts| async move { parts.downtime.run(&parts.metrics).await });
     spawn(raft, parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
-    spawn(raft, parts, move |_, parts| async move { parts.leases.hold(&parts.peers, parts.own, run).await });
-    spawn(raft, parts, |_, parts| async move { parts.leases.look_ahead().await });
+    spawn(raft, parts, move |_, parts| async move { parts.leases.keep_lease(&parts.peers, parts.own, run).await });
+    spawn(raft, parts, |_, parts| async move { parts.leases.run_previews().await });
     spawn(raft, parts, move |raft, parts| succession::run(raft, parts, timing));
     spawn(raft, parts, hung_disk::run);
 }

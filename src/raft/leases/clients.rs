@@ -4,11 +4,14 @@
 //! For example, entry 42 writes to a file:
 //!
 //! 1. The entry arrives, and is queued as pending ([`Clients::add`]).
-//! 2. The client's renewal of its lease returns "drop this inode, which brings you to entry 42" ([`Clients::extend`]).
-//! 3. The client's next renewal confirms entry 42 ([`Clients::drop_through`]).
+//! 2. The client asks to renew its lease. The response tells it to drop the file's inode, and says that this covers the
+//!    entries up to 42 ([`Clients::extend`]).
+//! 3. With its next renewal, the client *confirms* that it has dropped everything up to entry 42
+//!    ([`Clients::confirm_dropped`]).
 //!
-//! A client is told about all entries, whatever it has cached, so the node need not remember what that is. The
-//! exception is its own commands, once it has named its session: the client caches nothing that they touch.
+//! A client is told about all entries, whatever it has cached, so the node need not remember the contents of caches.
+//! The only exception is the client's own commands, because the client drops what they touch when it sends them. To
+//! use that exception, the client tells the node which session is its own ([`Clients::name_session`]).
 
 use keelfs_base::limits::OBJECTS_MAX;
 use keelfs_fs::{Object, Sequence, SessionId};
@@ -19,9 +22,10 @@ use std::time::Instant;
 /// What one entry touches.
 pub struct Touched {
     pub index: u64,
-    /// `None`: the entry may touch anything.
+    /// The inodes and names that the entry touches. `None`: it may touch anything.
     pub objects: Option<Vec<Object>>,
-    /// The request in the entry, if the command alone tells these objects, so that its sender knows them.
+    /// The request in the entry, if its sender knows `objects` without being told. That is so if they follow from the
+    /// command alone, and do not depend on the state.
     pub request: Option<RequestId>,
 }
 
@@ -41,7 +45,7 @@ impl Touched {
 /// The leases that this node has given to clients.
 #[derive(Default)]
 pub struct Clients {
-    /// By the number with which each client identifies itself.
+    /// The leases by the id of their client, a number that the client has chosen.
     leases: BTreeMap<u64, ClientLease>,
     /// The entries that some client with a lease has not confirmed yet, oldest first.
     pending: VecDeque<Touched>,
@@ -53,7 +57,8 @@ struct ClientLease {
     /// The client was asked to drop what entries up to here touch.
     sent: u64,
     until: Instant,
-    /// From this request on, the client drops what the commands of its session touch without being told.
+    /// The client's session, and the first request from which on the client drops by itself what its commands touch.
+    /// `None`: the client has not named its session.
     first_own: Option<RequestId>,
 }
 
@@ -71,27 +76,28 @@ impl Clients {
         self.remove_ended(now);
         if !self.leases.is_empty() {
             self.pending.extend(entries);
-            self.advance();
+            self.forget_confirmed();
         }
     }
 
-    /// Note that the client caches nothing that the commands of its session touch, from the request `first` on.
+    /// Note the client's session. From the request `first` on, the client drops by itself what its commands touch.
     pub fn name_session(&mut self, client: u64, first: RequestId) {
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.first_own = Some(first);
         }
     }
 
-    /// Count a client's own commands as confirmed if they are next in its queue. Then forget the entries that all
-    /// clients have confirmed.
-    fn advance(&mut self) {
+    /// Forget the pending entries that all clients have confirmed.
+    fn forget_confirmed(&mut self) {
+        // A client need not confirm its own commands. They count as confirmed as soon as all earlier entries are.
         for lease in self.leases.values_mut() {
-            let next_own = after(&self.pending, lease.dropped).take_while(|entry| lease.is_own(entry));
+            let next_own = pending_after(&self.pending, lease.dropped).take_while(|entry| lease.is_own(entry));
             if let Some(last_own) = next_own.last() {
                 lease.dropped = last_own.index;
                 lease.sent = lease.sent.max(last_own.index);
             }
         }
+
         let confirmed_by_all = self.leases.values().map(|lease| lease.dropped).min().unwrap_or(u64::MAX);
         while self.pending.front().is_some_and(|entry| entry.index <= confirmed_by_all) {
             self.pending.pop_front();
@@ -99,7 +105,7 @@ impl Clients {
     }
 
     /// Whether any client has a lease.
-    pub fn any(&self, now: Instant) -> bool {
+    pub fn any_has_lease(&self, now: Instant) -> bool {
         self.count(now) > 0
     }
 
@@ -108,36 +114,37 @@ impl Clients {
     }
 
     /// When the last of the leases ends.
-    pub fn end(&self) -> Option<Instant> {
+    pub fn last_end(&self) -> Option<Instant> {
         self.leases.values().map(|lease| lease.until).max()
     }
 
     /// The index up to which all clients with a lease have confirmed the entries. `None`: they have confirmed all.
     pub fn heard(&self, now: Instant) -> Option<u64> {
         let leases = self.leases.values().filter(|lease| lease.until > now);
-        let first_unconfirmed = leases.filter_map(|lease| after(&self.pending, lease.dropped).next());
+        let first_unconfirmed = leases.filter_map(|lease| pending_after(&self.pending, lease.dropped).next());
         first_unconfirmed.map(|entry| entry.index.saturating_sub(1)).min()
     }
 
-    /// Note that the client has dropped what entries up to `dropped` touch. It can confirm only what it was sent.
-    pub fn drop_through(&mut self, client: u64, dropped: u64, now: Instant) {
+    /// Note that the client has dropped what the entries up to `dropped` touch. The confirmation counts only as far as
+    /// the client was asked to drop, because a truncation of the log may have given later indexes to other entries.
+    pub fn confirm_dropped(&mut self, client: u64, dropped: u64, now: Instant) {
         self.remove_ended(now);
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.dropped = lease.dropped.max(dropped.min(lease.sent));
         }
-        self.advance();
+        self.forget_confirmed();
     }
 
     /// Whether this client has a lease and nothing to drop.
     pub fn is_up_to_date(&self, client: u64, now: Instant) -> bool {
         let lease = self.leases.get(&client).filter(|lease| lease.until > now);
-        lease.is_some_and(|lease| after(&self.pending, lease.dropped).next().is_none())
+        lease.is_some_and(|lease| pending_after(&self.pending, lease.dropped).next().is_none())
     }
 
     /// Give the client a lease, or extend the one that it has. Returns what the client must drop.
     ///
-    /// `received` is the last entry that this node has received. A new client drops everything, and needs to hear only
-    /// of later entries: the answers that it may cache already reflect all entries up to `received`.
+    /// `received` is the last entry that this node has received. A new client is told to drop everything. It needs to
+    /// hear only of later entries, because it is allowed to cache only answers that no received entry outdates.
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
@@ -146,12 +153,14 @@ impl Clients {
         };
         lease.until = lease.until.max(until);
         lease.sent = self.pending.back().map_or(0, |entry| entry.index).max(lease.dropped);
-        // The client's own writes are left out, because it drops only the written range, and not the whole file.
-        let of_others = after(&self.pending, lease.dropped).filter(|entry| !lease.is_own(entry));
+        // The client's own commands are left out. After its own write, the client has dropped only the written range,
+        // and naming the inode here would make it drop the whole file.
+        let of_others = pending_after(&self.pending, lease.dropped).filter(|entry| !lease.is_own(entry));
         Invalidation { through: lease.sent, objects: objects_of(of_others) }
     }
 
-    /// Forget the entries after `last`. The log replaces them with others, of which no client has heard.
+    /// Forget the entries after `last`, which the log has removed. Other entries will get their indexes, and no client
+    /// has heard of those.
     pub fn truncate(&mut self, last: u64) {
         self.pending.retain(|entry| entry.index <= last);
         for lease in self.leases.values_mut() {
@@ -186,6 +195,6 @@ fn objects_of<'a>(entries: impl Iterator<Item = &'a Touched>) -> Option<Vec<Obje
 }
 
 /// The pending entries after `index`.
-fn after(pending: &VecDeque<Touched>, index: u64) -> impl Iterator<Item = &Touched> {
+fn pending_after(pending: &VecDeque<Touched>, index: u64) -> impl Iterator<Item = &Touched> {
     pending.range(pending.partition_point(|entry| entry.index <= index)..)
 }

@@ -2,14 +2,17 @@
 //!
 //! An entry may be shown to anybody only when every holder of a lease has heard it, or the holder's lease has ended.
 //! For example, entry 42 is committed, and node 3 has reported only entry 41. Entry 42 then waits for node 3, which is
-//! *late*. A node that stays late gets no extension of its lease, so it delays changes only until that lease ends.
+//! *late*.
+//!
+//! A node that cannot keep up must not delay changes for long. So its lease is not extended while it stays late, and
+//! after that lease has ended, the node gets no new one until it has caught up.
 
 use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The lease of a node that has been late for so long is not extended. Otherwise a network that loses messages in one
-/// direction would delay every change.
+/// The lease of a node that has been late for so long is not extended. Otherwise a node whose requests reach the
+/// leader, but which receives no entries, would keep its lease and block every change.
 const HEARING_TIME: Duration = Duration::from_millis(100);
 
 /// One process of a node. A restarted node is a new holder, because it has forgotten which answers its clients cache.
@@ -23,7 +26,7 @@ pub struct HolderId {
 #[derive(Default)]
 pub struct Holders {
     holders: BTreeMap<HolderId, Holder>,
-    /// The nodes whose lease has ended while they were late, each with the entry that it must hear before its next
+    /// The nodes whose lease has ended while they were late, each with the entry that it must hear before it gets a new
     /// lease. Otherwise a node that cannot keep up would delay changes for one lease after another.
     behind: BTreeMap<NodeId, u64>,
 }
@@ -43,12 +46,15 @@ impl Holders {
     /// `last` is the last entry of the leader's log. A new holder answers nothing before it has applied that entry, so
     /// it needs to hear only later ones.
     pub fn renew(&mut self, id: HolderId, heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
+        // Remove all leases that have ended, and remember which of their holders were late.
         for (ended_id, ended) in self.holders.extract_if(.., |_, holder| holder.until <= now) {
             if ended.late_since.is_some() {
                 self.behind.insert(ended_id.node, last);
             }
         }
 
+        // A node that was late and has not caught up gets no new lease. Its next request must reach the present end of
+        // the log.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
         if is_still_behind && !self.holders.contains_key(&id) {
@@ -56,6 +62,7 @@ impl Holders {
             return now;
         }
 
+        // Grant a new lease, or extend the present one unless its holder has been late for too long.
         let holder = self.holders.entry(id).or_insert(Holder { heard: last, until, late_since: None });
         holder.heard = holder.heard.max(heard);
         if holder.late_since.is_none_or(|since| now < since + HEARING_TIME) {
@@ -75,7 +82,8 @@ impl Holders {
         self.holders.remove(&id);
     }
 
-    /// The last entry up to `committed` that all holders have heard. This also notes which holders are late.
+    /// The last entry up to `committed` that all holders have heard. As a side effect, the holders that have not heard
+    /// `committed` are marked as late, and the others as not late.
     pub fn heard_by_all(&mut self, committed: u64, now: Instant) -> u64 {
         let mut heard = committed;
         for holder in self.holders.values_mut().filter(|holder| holder.until > now) {

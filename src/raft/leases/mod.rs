@@ -16,18 +16,19 @@
 //! |---|---|
 //! | trust | a leader is trusted while nobody else can be elected ([`trust`]). All leases end within this time |
 //! | node lease | a node with readers has a lease from the leader. The node answers nothing before it has applied the last entry that the leader had when the lease began |
-//! | hearing | a node with a lease reports every entry after its own clients have dropped what the entry touches. The entry need not be durable. If it becomes durable within a millisecond, the response to the append carries the report |
+//! | hearing | a node with a lease *reports* every entry to the leader after its own clients have dropped what the entry touches. The entry need not be durable. If it becomes durable within a millisecond, the response to the append *carries* the report, which saves a message |
 //! | announcing | a committed entry is applied and shown only when every holder of a lease has heard it, or the holder's lease has ended ([`holders`]) |
 //! | local answers | a node with a lease answers from its state, unless an entry that it has reported as heard is missing there and touches the answer ([`touches`]) |
 //! | client lease | a client with a lease may cache such answers until it is told to drop them ([`clients`]). Its lease lies within that of its node |
-//! | own changes | a client is not told about its own commands. It caches nothing that they touch until it has their replies, and ends its lease if an outcome is unknown |
+//! | own changes | a client is not told about its own commands. It caches nothing that they touch until it has their replies. If it cannot tell whether a command was executed, it ends its lease |
 //!
 //! A holder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
 //!
-//! Clocks need not agree on the time. Only their rates matter, with a margin of 10 %. Leases end when the machine has
-//! slept.
+//! Clocks need not agree on the time. Only their rates matter, with a margin of 10 %. The monotonic clock stands still
+//! while a machine is suspended, so a suspension ends that machine's leases.
 //!
-//! `tests/models/leases.rs` searches a model of these rules for a stale read.
+//! `tests/models/leases.rs` searches a model of these rules for a stale read. Each `Bug::…` below is a deliberate bug
+//! that breaks one rule. Only tests enable these bugs, to show that they find the stale read.
 
 mod clients;
 mod holders;
@@ -63,8 +64,8 @@ use trust::Leading;
 const LEASES_FORMAT: u32 = 4;
 /// From this format of the state on, the response to an append may carry a report of what its sender has heard.
 const CARRIED_REPORTS_FORMAT: u32 = 6;
-/// How long a report waits for a response that can carry it. So a holder's slow disk delays changes by no more than
-/// this.
+/// How long a report waits for the response to an append, which could carry it. That response waits for the disk, so
+/// this limit keeps a holder's slow disk from delaying changes.
 const CARRY_TIME: Duration = Duration::from_millis(1);
 /// A node without readers for this time hands its lease back.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -76,9 +77,9 @@ pub struct Leases {
     table: Mutex<LeaseTable>,
     /// Signalled after each change of the table for which a task may be waiting.
     changed: watch::Sender<()>,
-    /// Wakes [`Leases::hold`]: this node has readers and no lease.
+    /// Wakes [`Leases::keep_lease`]: this node has readers and no lease.
     lease_wanted: Notify,
-    /// Wakes [`Leases::look_ahead`]: clients cannot hear of an entry before the state that precedes it is known.
+    /// Wakes [`Leases::run_previews`]: what an entry touches depends on a state that this node has not computed yet.
     preview_wanted: Notify,
     /// Wakes [`Leases::send_announcements`]: nodes with a lease may not know how far they can apply.
     announcement_wanted: Notify,
@@ -87,8 +88,11 @@ pub struct Leases {
 /// All mutable data of [`Leases`], under one lock.
 #[derive(Default)]
 struct LeaseTable {
+    /// The received entries that are not applied yet, and what they touch.
     touches: Touches,
+    /// The leases that this node has given to its clients.
     clients: Clients,
+    /// The leases that this node, as the leader, has given to other nodes.
     holders: Holders,
     /// The lease that the leader has given to this node. It may have ended.
     lease: Option<NodeLease>,
@@ -96,14 +100,14 @@ struct LeaseTable {
     run: u64,
     /// The last entry that this node has reported to the leader as heard.
     reported: u64,
-    /// The last entry whose report need not be repeated, because the leader has answered it, or a response has carried
-    /// it.
-    confirmed: u64,
+    /// The last entry whose report need not be repeated, because the leader has answered the report, or the response to
+    /// an append has carried it.
+    delivered: u64,
     /// Until then, the next report waits for the response to an append, which can carry it.
     report_by: Option<Instant>,
     /// When a reader last wanted an answer from this node's state.
     last_read: Option<Instant>,
-    /// The last entry that this node has allowed anybody to apply.
+    /// The last announced entry, which this node and its followers may apply.
     announced: u64,
     /// As leader: the last commit index that was sent to each node.
     told: BTreeMap<NodeId, u64>,
@@ -122,7 +126,7 @@ struct NodeLease {
     until: Instant,
 }
 
-/// Why this node may answer reads by itself now.
+/// Says that this node may answer reads by itself now, and on what terms.
 struct ReadPermit {
     /// Nothing is answered before this entry is applied.
     first: u64,
@@ -134,7 +138,8 @@ struct ReadPermit {
 enum Freshness {
     /// No received entry that the state lacks touches the answer. Clients may cache it.
     Cacheable,
-    /// Such an entry may touch the answer, but nobody can have seen that entry yet. The answer is valid only now.
+    /// A received entry that the state lacks may touch the answer, but that entry is not visible to anybody yet. So the
+    /// answer is right now, but clients may not cache it.
     Uncacheable,
     /// The answer may be stale. It must be computed again, from a state that has applied the entry `wait_for`.
     Stale { wait_for: u64 },
@@ -160,7 +165,7 @@ impl Leases {
         Leases {
             trust,
             published,
-            table: Mutex::new(LeaseTable { touches: Touches::after(last), ..LeaseTable::default() }),
+            table: Mutex::new(LeaseTable { touches: Touches::starting_after(last), ..LeaseTable::default() }),
             changed: watch::Sender::default(),
             lease_wanted: Notify::new(),
             preview_wanted: Notify::new(),
@@ -168,8 +173,9 @@ impl Leases {
         }
     }
 
-    fn note_change(&self) {
-        // This fails early if nobody waits, as on most followers.
+    /// Wake the tasks that wait for a change of the table.
+    fn wake_waiters(&self) {
+        // `send` does nothing if nobody waits, as on most followers, and its error means only that.
         let _ = self.changed.send(());
     }
 
@@ -180,6 +186,7 @@ impl Leases {
         {
             let mut table = self.table.lock();
             table.touches.receive(entries);
+            // The report of these entries waits a moment for the response to their append, which can carry it.
             if self.published.state().format() >= CARRIED_REPORTS_FORMAT {
                 table.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
             }
@@ -194,10 +201,11 @@ impl Leases {
         table.clients.truncate(last.map_or(0, |id| id.index));
     }
 
-    /// Note that this node's state was replaced with a snapshot that ends with `last`.
+    /// Note that this node's state was replaced with a Raft snapshot that ends with `last`.
     pub fn replace(&self, last: EntryId) {
         {
             let mut table = self.table.lock();
+            // If the Raft snapshot covers entries that this node has not examined, clients must drop everything.
             if table.touches.examined() < last.index {
                 table.clients.add(vec![Touched::anything(last.index)], Instant::now());
             }
@@ -210,7 +218,7 @@ impl Leases {
     pub fn apply(&self) {
         {
             let mut table = self.table.lock();
-            table.touches.apply(self.published.applied().0);
+            table.touches.forget_applied(self.published.applied().0);
             let has_holders = table.holders.nodes(Instant::now()).next().is_some();
             if has_holders {
                 self.announcement_wanted.notify_one();
@@ -219,53 +227,58 @@ impl Leases {
         self.examine();
     }
 
-    /// Find out what the received entries touch, and queue that for the clients.
+    /// Examine the received entries: find out what they touch, and queue that for the clients.
     fn examine(&self) {
         {
             let mut table = self.table.lock();
             let now = Instant::now();
             let touched = table.touches.examine(&self.published.state());
             table.clients.add(touched, now);
-            // Only clients need a preview. Without them, an entry is heard as soon as it arrives.
-            if table.touches.is_waiting() && table.clients.any(now) {
+            // An entry may wait for a preview of the state before it. Only clients need to know what the entry touches:
+            // without them, an entry is heard as soon as it arrives.
+            if table.touches.is_waiting() && table.clients.any_has_lease(now) {
                 self.preview_wanted.notify_one();
             }
         }
-        self.note_change();
+        self.wake_waiters();
     }
 
-    /// Compute the states that entries wait for ([`touches`]). A task of its own, because entries arrive in the task
-    /// that also sends heartbeats.
-    pub async fn look_ahead(&self) -> Infallible {
+    /// The task that computes *previews*. What some entries touch depends on the state before them, so this node
+    /// applies the earlier entries to a private copy of its state ([`touches`]). That may take long, so it is not done
+    /// in the task that receives the entries, which also sends heartbeats.
+    pub async fn run_previews(&self) -> Infallible {
         loop {
             self.preview_wanted.notified().await;
             compute(|| self.preview());
         }
     }
 
-    /// Apply entries to a private copy of the state, until no entry waits for that. The lock is not held meanwhile.
+    /// Compute previews until no entry waits for one. The table is not locked while the entries are applied.
     fn preview(&self) {
         loop {
-            let Some(mut preview) = self.table.lock().touches.preview(&self.published.state()) else { return };
+            let Some(mut preview) = self.table.lock().touches.next_preview(&self.published.state()) else { return };
             preview.apply();
-            self.table.lock().touches.advance(preview);
+            self.table.lock().touches.keep_preview(preview);
             self.examine();
         }
     }
 
     // --- the leader
 
-    /// Returns the last entry up to `committed` that may be applied and shown, because all holders of a lease have
-    /// heard it. On a follower, `committed` contains only what the leader has announced already.
+    /// Announce the entries up to `committed` that all holders of a lease have heard. Returns the last of them, up to
+    /// which entries may be applied and shown. A follower calls this too, but its `committed` contains only what the
+    /// leader has announced already.
     pub fn announce(&self, committed: u64) -> u64 {
         self.table.lock().announce(committed, Instant::now())
     }
 
-    /// Like [`Leases::announce`], for the commit index in a message to a follower, which is a whole log id.
+    /// Like [`Leases::announce`], for the commit index in a message to a follower. The message needs the announced
+    /// entry's whole log id, with its term. A wrong term would make the follower delete a good entry.
     ///
-    /// The announced entry gets the term of `committed`. That is right because only leases of the leader's own term can
-    /// hold entries back, and they begin after its first entry. If a broken clock has kept an earlier lease alive, the
-    /// result is `None`: a follower that got an index with the wrong term would delete a good entry.
+    /// The result gets the term of `committed`. That is right if the announced entry is `committed` itself, or is of
+    /// the leader's own term. Normally one of the two holds: only leases of the leader's own term can hold entries
+    /// back, and those leases begin after its first entry. But a broken clock may keep a lease of an earlier term
+    /// alive. The term is then unknown, and the result is `None`.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut table = self.table.lock();
@@ -277,7 +290,7 @@ impl Leases {
     /// Note that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement of
     /// them.
     pub fn note_told(&self, node: NodeId, index: u64) {
-        self.table.lock().tell(node, index);
+        self.table.lock().mark_told(node, index);
     }
 
     /// Wait until the entry `index` may be applied. Returns the last entry up to `committed` that may be applied.
@@ -289,23 +302,25 @@ impl Leases {
             if announced >= index {
                 return announced;
             }
-            self.next_end_or(changed.changed()).await;
+            // An entry is announced when a holder reports it, or when the lease of a holder ends.
+            self.wait_for_lease_end_or(changed.changed()).await;
         }
     }
 
-    /// Wait for an event, or until a lease ends.
-    async fn next_end_or<T>(&self, event: impl Future<Output = T>) {
+    /// Wait for an event, or until a lease ends. If there is no lease, wait at most for [`IDLE_TIME`].
+    async fn wait_for_lease_end_or<T>(&self, event: impl Future<Output = T>) {
         let end = {
             let table = self.table.lock();
             let now = Instant::now();
-            let end_of_clients = table.clients.end().filter(|end| *end > now);
+            let end_of_clients = table.clients.last_end().filter(|end| *end > now);
             table.holders.ends(now).chain(end_of_clients).min()
         };
         let deadline = end.unwrap_or_else(|| Instant::now() + IDLE_TIME);
         let _ = timeout_at(deadline.into(), event).await;
     }
 
-    /// Leader only: an index at or above everything that anybody has seen. `None`: a majority must be asked.
+    /// The index that a node must have applied to answer a read: nobody has seen a later entry. `None`: this node is
+    /// not a trusted leader, or leases are not enabled, so a majority must confirm the index.
     pub fn read_index(&self) -> Option<LogIndex> {
         if !self.is_enabled() || self.trust.leading().is_none() {
             return None;
@@ -320,7 +335,7 @@ impl Leases {
         let holder = HolderId { node, run: request.run };
         let answer = self.table.lock().lease(holder, request, leading, arrived);
         self.announcement_wanted.notify_one();
-        self.note_change();
+        self.wake_waiters();
         answer
     }
 
@@ -328,18 +343,20 @@ impl Leases {
     pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
             self.table.lock().holders.hear(HolderId { node, run: report.run }, report.heard);
-            self.note_change();
+            self.wake_waiters();
         }
     }
 
-    /// Prepare a transfer of leadership: give no more leases in this term, and wait until the given ones have ended.
+    /// Prepare a transfer of leadership. Each lease promises that no other leader is elected while it lasts. So give no
+    /// more leases in this term, and wait until the given ones have ended.
     pub async fn end_promises(&self) {
         let Some(leader) = self.trust.leader() else { return };
-        self.trust.end(leader);
+        self.trust.stop_promising(leader);
+        // The deliberate bug transfers leadership while the leases last.
         if !bugs::is_enabled(Bug::TransferAtOnce) {
             self.wait_until_end(|table| {
                 let end_of_nodes = table.holders.ends(Instant::now()).max();
-                end_of_nodes.max(table.clients.end())
+                end_of_nodes.max(table.clients.last_end())
             })
             .await;
         }
@@ -385,6 +402,7 @@ impl Leases {
         loop {
             let state = self.published.state();
             let applied = state.applied().0;
+            // With a new lease, the state must first reach `permit.first`. The deliberate bug skips that wait.
             let wait_for = if applied < permit.first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
                 permit.first
             } else {
@@ -413,6 +431,7 @@ impl Leases {
         let now = Instant::now();
         table.last_read = Some(now);
         match self.valid_lease(&table, now) {
+            // The trusted leader needs no lease, and has no entry to wait for.
             _ if leads => Some(ReadPermit { first: 0, leads }),
             Some(lease) => Some(ReadPermit { first: lease.first, leads }),
             None => {
@@ -430,21 +449,23 @@ impl Leases {
     /// Check an answer that depends on these objects, and comes from the state after the entry `applied`.
     fn freshness(&self, applied: u64, dependencies: &[Object], leads: bool) -> Freshness {
         let table = self.table.lock();
-        let missing = match table.touches.missing(applied, dependencies) {
-            // A newer state is published already, so there is nothing to wait for.
+        let last_missing = match table.touches.last_missing(applied, dependencies) {
+            // A newer state is published already. Entry 0 is always applied, so the caller tries again at once.
             Err(StateTooOld) => return Freshness::Stale { wait_for: 0 },
             Ok(None) => return Freshness::Cacheable,
+            // The deliberate bug answers although an entry that this node has heard is missing.
             Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => return Freshness::Cacheable,
-            Ok(Some(missing)) => missing,
+            Ok(Some(last_missing)) => last_missing,
         };
-        // The last entry that somebody may have seen. A follower must assume that of each entry that it has heard.
+        // The state lacks entries that may touch the answer, but only those that somebody may have seen make it stale.
+        // The leader knows what it has announced. A follower must assume that each entry that it has heard is visible.
         let maybe_seen = if leads { table.announced } else { table.heard(Instant::now()).max(table.reported) };
-        let wait_for = missing.min(maybe_seen);
+        let wait_for = last_missing.min(maybe_seen);
         if wait_for > applied { Freshness::Stale { wait_for } } else { Freshness::Uncacheable }
     }
 
-    /// Give a client a lease, or renew its lease. The client has dropped what the entries up to `dropped` touch. With
-    /// `None`, it caches nothing and wants no lease.
+    /// Give a client a lease, or renew its lease. The client has dropped what the entries up to `dropped` touch. If
+    /// `dropped` is `None`, the client caches nothing and wants no lease.
     ///
     /// This is a long poll: it returns when the client has something to drop, or its lease is due for renewal. The
     /// result is what to drop, and for how long from the beginning of this call the client may cache answers.
@@ -452,10 +473,10 @@ impl Leases {
         let arrived = Instant::now();
         let no_lease = (Invalidation { through: 0, objects: None }, Duration::ZERO);
         match dropped {
-            Some(dropped) => self.table.lock().clients.drop_through(client, dropped, arrived),
+            Some(dropped) => self.table.lock().clients.confirm_dropped(client, dropped, arrived),
             None => self.table.lock().clients.remove(client),
         }
-        self.note_change();
+        self.wake_waiters();
         if dropped.is_none() {
             return no_lease;
         }
@@ -466,7 +487,8 @@ impl Leases {
             changed.mark_unchanged();
             let now = Instant::now();
             let is_renewal_due = now >= renewal;
-            // A client's lease must lie within that of this node.
+            // A client's lease must lie within that of this node. If this node has none, `note_reader` asks for one,
+            // and the client waits for it until the renewal is due.
             let permit = self.note_reader();
             let own_end = permit.and_then(|_| self.own_end());
             {
@@ -502,19 +524,21 @@ impl Leases {
         (end > Instant::now()).then_some(end)
     }
 
-    /// Before this node stops, make its clients drop their caches. Returns when they have, or when their leases have
-    /// ended.
+    /// Before this node stops, refuse its clients' renewals, which makes them drop their caches. Returns when each
+    /// client has returned its lease, or the lease has ended.
     pub async fn end_clients(&self) {
         self.table.lock().is_stopping = true;
-        self.note_change();
-        self.wait_until_end(|table| table.clients.end()).await;
+        self.wake_waiters();
+        self.wait_until_end(|table| table.clients.last_end()).await;
     }
 }
 
 impl LeaseTable {
     /// See [`Leases::announce`].
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
-        let heard_here = if self.clients.any(now) { self.heard(now) } else { committed };
+        // This node's own clients must have heard the entries too.
+        let heard_here = if self.clients.any_has_lease(now) { self.heard(now) } else { committed };
+        // The deliberate bug announces entries that the holders have not heard.
         let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
             committed
         } else {
@@ -525,7 +549,7 @@ impl LeaseTable {
     }
 
     /// Note that the commit index `index` is about to be sent to `node`. Returns whether it is new to the node.
-    fn tell(&mut self, node: NodeId, index: u64) -> bool {
+    fn mark_told(&mut self, node: NodeId, index: u64) -> bool {
         let told = self.told.entry(node).or_default();
         let is_new = index > *told;
         *told = index.max(*told);
@@ -565,8 +589,11 @@ impl LeaseTable {
 
     /// The last entry that this node and all its clients have heard.
     fn heard(&self, now: Instant) -> u64 {
-        if self.clients.any(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
-            self.clients.heard(now).unwrap_or(u64::MAX).min(self.touches.examined())
+        // The deliberate bug reports entries as heard before the clients have dropped what they touch.
+        if self.clients.any_has_lease(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
+            // Clients are told only of examined entries. So even if they have confirmed all, they have heard no others.
+            let examined = self.touches.examined();
+            self.clients.heard(now).map_or(examined, |confirmed| confirmed.min(examined))
         } else {
             self.received()
         }

@@ -1,9 +1,13 @@
 //! The two tasks that send the messages of leases.
 //!
-//! * On a follower with readers, [`Leases::hold`] asks the leader for a lease, and renews it. Each request is also a
-//!   *report* of the last entry that the follower has heard.
-//! * On the leader, [`Leases::send_announcements`] tells such followers at once which entries they may apply, because
-//!   their readers wait for that.
+//! * On a follower that serves reads, [`Leases::keep_lease`] asks the leader for a lease, and renews it. Each request
+//!   is also a *report* of the last entry that the follower has heard. The leader waits for such reports before it
+//!   *announces* a committed entry, which means that all nodes may apply the entry.
+//! * On the leader, [`Leases::send_announcements`] tells the followers with a lease at once which entries are
+//!   announced, because reads on those followers wait for the entries.
+//!
+//! To save messages, the follower's response to an append can *carry* a report ([`Leases::carried_report`]). So after
+//! new entries, the follower waits briefly for such a response before it sends a separate request.
 
 use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LeaseTable, Leases, NodeLease};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
@@ -19,7 +23,7 @@ use tokio::time::{sleep, timeout};
 /// The pause after a leader has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// What [`Leases::hold`] does next.
+/// What [`Leases::keep_lease`] does next.
 enum NextReport {
     /// Send this request to this leader.
     Send(LeaderId, LeaseRequest),
@@ -28,18 +32,22 @@ enum NextReport {
 }
 
 impl Leases {
-    /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
-    pub async fn hold(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
+    /// As a follower, keep a lease from the leader for as long as this node serves reads. `run` identifies this start
+    /// of the process.
+    pub async fn keep_lease(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
         self.table.lock().run = run;
         loop {
+            // Subscribe before reading the table, so that no change is missed.
             let mut changed = self.changed.subscribe();
             match self.next_report(own) {
                 NextReport::Send(leader, request) => self.send_report(peers, leader.node_id, &request).await,
-                // Without a lease, new entries need no report. Only a reader ends the wait.
+                // Without a lease, new entries need no report. So changes of the table are ignored, and only a reader
+                // that wants a lease ends the wait.
                 NextReport::Wait(wait) if !self.holds_lease() => {
                     drop(changed);
                     let _ = timeout(wait, self.lease_wanted.notified()).await;
                 }
+                // With a lease, any change of the table may make a report due.
                 NextReport::Wait(wait) => {
                     let event = async {
                         tokio::select! {
@@ -74,12 +82,16 @@ impl Leases {
         self.table.lock().lease.is_some_and(|lease| lease.until > Instant::now())
     }
 
-    /// As leader, tell the nodes with a lease how far they may apply. The others learn it with the next request.
+    /// As leader, tell the nodes with a lease up to which entry they may apply. The other nodes learn that with the
+    /// next append.
     pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
         loop {
             self.announcement_wanted.notified().await;
-            if let Some((id, nodes)) = self.to_announce(own).filter(|(_, nodes)| !nodes.is_empty()) {
-                // The replies to proposers go first: their clients are waiting, and readers may not be.
+            if let Some((id, nodes)) = self.take_announcement(own)
+                && !nodes.is_empty()
+            {
+                // Let the tasks that reply to proposers run first: their clients are certainly waiting, whereas a
+                // follower may have no read waiting.
                 tokio::task::yield_now().await;
                 for node in nodes {
                     announce(peers, node, id);
@@ -88,96 +100,108 @@ impl Leases {
         }
     }
 
-    /// Whether this node must send a request to its leader now: to get, renew or return its lease, or to report
-    /// entries.
+    /// Decide whether this node must send a request to its leader now: to get, renew or return its lease, or to report
+    /// entries. The table is updated as if the returned request were sent already.
     fn next_report(&self, own: NodeId) -> NextReport {
         let leader = self.trust.leader().filter(|leader| leader.node_id != own && self.is_enabled());
         let Some(leader) = leader else { return NextReport::Wait(LEASE_RENEW_AFTER) };
         let mut table = self.table.lock();
         let now = Instant::now();
 
-        // A node without readers and clients returns its lease.
+        // A node that has had no reads for a while, and whose clients have no leases, returns its own lease.
         let has_readers = table.last_read.is_some_and(|last| now < last + IDLE_TIME) && !table.is_stopping;
-        if !has_readers && !table.clients.any(now) {
+        if !has_readers && !table.clients.any_has_lease(now) {
             if table.lease.is_none() {
                 return NextReport::Wait(IDLE_TIME);
             }
             table.lease = None;
             let request = LeaseRequest { run: table.run, term: leader.term, heard: 0, ends: true };
-            // This request may arrive late, and must not end the next lease. So that lease gets another `run`.
+            // The leader identifies a lease by `run`. If this request is delayed, it must not end the next lease of
+            // this node. So the next lease gets another `run`.
             table.run = table.run.wrapping_add(1 << 32);
             return NextReport::Send(leader, request);
         }
 
+        // Until an entry of this leader has arrived, the log may end with entries that the leader will replace. So
+        // nothing is reported as heard.
         let heard = match table.touches.received {
             Some(received) if received.term == leader.term => table.heard(now),
             _ => 0,
         };
-        // In these times, `None` means "now": it is less than any other time.
+
+        // A request is due when the lease needs a renewal. If there are new entries to report, it is due earlier: when
+        // the wait for a response that could carry the report ends. In all three times, `None` means "at once", and
+        // `min` prefers it to any other time.
         let lease_of_leader = table.lease.filter(|lease| lease.term == leader.term);
         let renewal = lease_of_leader.map(|lease| lease.since + LEASE_RENEW_AFTER);
-        let has_news = heard > table.confirmed;
-        let due = if has_news { renewal.min(table.report_by) } else { renewal };
+        let has_new_entries = heard > table.delivered;
+        let due = if has_new_entries { renewal.min(table.report_by) } else { renewal };
         match due {
             Some(due) if now < due => NextReport::Wait(due - now),
-            _ => NextReport::Send(leader, table.report(leader.term, heard)),
+            _ => NextReport::Send(leader, table.prepare_report(leader.term, heard)),
         }
     }
 
-    /// The report that the response to an append carries, which saves a separate request. If the response is lost,
-    /// changes wait for the next renewal of the lease.
+    /// The report that the response to an append carries, which saves a separate request. `None`: this node has no
+    /// lease in the term of its last entry, or the cluster's format is too old for carried reports.
+    ///
+    /// The report counts as delivered. If the response is lost, the leader's changes wait for the next renewal.
     pub fn carried_report(&self) -> Option<LeaseRequest> {
         let mut table = self.table.lock();
         let now = Instant::now();
+        // This is the response that the next report was waiting for.
         table.report_by = None;
         let term = table.lease?.term;
         if table.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
             return None;
         }
         let heard = table.heard(now);
-        table.confirmed = heard;
-        Some(table.report(term, heard))
+        table.delivered = heard;
+        Some(table.prepare_report(term, heard))
     }
 
     /// Store the leader's answer to a request that was sent at the time `sent`. Returns whether the answer gives a
     /// lease.
     fn store_answer(&self, request: &LeaseRequest, answer: LeaseAnswer, sent: Instant) -> bool {
-        // The lease counts from before the leader got the request, and is shortened, so it ends here before it ends
-        // there.
+        // The lease must end on this node before it ends on the leader. So it counts from the sending of the request,
+        // and is shortened by a margin for clocks that run at different rates.
         let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut table = self.table.lock();
         let now = Instant::now();
-        table.confirmed = request.heard;
+        table.delivered = request.heard;
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
         if is_given {
-            // A lease that is extended without a gap keeps its first entry.
+            // A new lease lets this node answer only when it has applied the entry `answer.first`. An extension without
+            // a gap keeps the earlier `first`, because the leader has waited for this node's reports all along.
             let held = self.valid_lease(&table, now).filter(|lease| lease.term == request.term);
             let first = held.map_or(answer.first, |lease| lease.first);
             table.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
         }
         drop(table);
-        self.note_change();
+        self.wake_waiters();
         is_given
     }
 
-    /// The last entry that may be applied, and the nodes with a lease that do not know it yet. They now count as told.
-    fn to_announce(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
+    /// As leader: the last announced entry, and the nodes with a lease that have not been told of it. These nodes are
+    /// marked as told, so the caller must tell them. `None`: this node does not lead, or has announced no own entry.
+    fn take_announcement(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
         let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
         let mut table = self.table.lock();
         let announced = table.announced;
-        // The log id is built from the leader's id, which is right only for the entries of its own term.
+        // The result names the entry by its index and this leader's id. That is right only for an entry of this term.
         if table.touches.received?.term != leader.term || announced < table.touches.term_began {
             return None;
         }
         let mut nodes: Vec<_> = table.holders.nodes(Instant::now()).collect();
-        nodes.retain(|node| table.tell(*node, announced));
+        nodes.retain(|node| table.mark_told(*node, announced));
         Some((LogId::new(leader, announced), nodes))
     }
 }
 
 impl LeaseTable {
-    /// Build a report that is about to be sent. From now on, local answers wait for the entries up to `heard`.
-    fn report(&mut self, term: u64, heard: u64) -> LeaseRequest {
+    /// Build a report that is about to be sent. The leader may then show the entries up to `heard` at any moment. So
+    /// `reported` is raised, which makes reads on this node wait for those entries.
+    fn prepare_report(&mut self, term: u64, heard: u64) -> LeaseRequest {
         self.reported = self.reported.max(heard);
         LeaseRequest { run: self.run, term, heard, ends: false }
     }

@@ -29,7 +29,7 @@ fn a_client_hears_of_entries_that_replace_truncated_ones() {
     leases.receive(&[7, 8].map(|index| Entry::new_blank(id(5, index))));
     let mut table = leases.table.lock();
     table.clients.add(vec![Touched::anything(8)], now);
-    table.clients.drop_through(9, first.through, now);
+    table.clients.confirm_dropped(9, first.through, now);
     assert_eq!(table.heard(now), 7);
     assert_eq!(table.clients.extend(9, 8, now + LEASE_TIME, now), Invalidation { through: 8, objects: None });
 }
@@ -46,7 +46,7 @@ fn an_announcement_never_names_an_entry_of_another_term() {
     assert_eq!(leases.announce(10), 7);
     assert_eq!(leases.announced_id(Some(id(5, 10))), None);
     leases.table.lock().clients.extend(9, 10, now + LEASE_TIME, now);
-    leases.table.lock().clients.drop_through(9, 9, now);
+    leases.table.lock().clients.confirm_dropped(9, 9, now);
     assert_eq!(leases.announced_id(Some(id(5, 10))), Some(id(5, 10)));
 }
 
@@ -134,7 +134,7 @@ impl Follower {
 
     /// The last entry that an answer with this dependency lacks.
     fn missing(&self, object: Object) -> Option<u64> {
-        self.leases.table.lock().touches.missing(self.leases.published.applied().0, &[object]).unwrap()
+        self.leases.table.lock().touches.last_missing(self.leases.published.applied().0, &[object]).unwrap()
     }
 }
 
@@ -157,7 +157,7 @@ fn a_thousand_expiries_are_heard_in_one_round_trip() {
     assert!(objects.is_some_and(|objects| (2..1002).all(|ino| objects.contains(&named(ino)))));
     let mut table = node.leases.table.lock();
     assert!(table.heard(Instant::now()) < through, "not before the client has dropped them");
-    table.clients.drop_through(CLIENT, through, Instant::now());
+    table.clients.confirm_dropped(CLIENT, through, Instant::now());
     assert_eq!(table.heard(Instant::now()), through);
 }
 
@@ -190,7 +190,7 @@ fn a_state_after_truncated_entries_is_not_used() {
         let common = node.leader.clone();
         node.link(2, 70);
         node.expire(2);
-        let mut preview = node.leases.table.lock().touches.preview(&node.leases.published.state()).unwrap();
+        let mut preview = node.leases.table.lock().touches.next_preview(&node.leases.published.state()).unwrap();
         preview.apply();
         if !is_in_progress {
             node.leases.preview();
@@ -199,7 +199,7 @@ fn a_state_after_truncated_entries_is_not_used() {
         node.leases.truncate(Some(entry_id(id(1, node.last()))));
         node.link(2, 71);
         node.expire(2);
-        node.leases.table.lock().touches.advance(preview);
+        node.leases.table.lock().touches.keep_preview(preview);
         node.leases.preview();
         assert_eq!((node.missing(named(70)), node.missing(named(71))), (None, Some(node.last())));
     }
@@ -230,7 +230,7 @@ fn a_client_is_not_told_about_its_own_commands_after_the_one_that_it_has_named()
     let tell = |node: &Follower| {
         let through = node.invalidation().through;
         assert!(heard(node) < through);
-        node.leases.table.lock().clients.drop_through(CLIENT, through, Instant::now());
+        node.leases.table.lock().clients.confirm_dropped(CLIENT, through, Instant::now());
     };
     node.leases.name_session(CLIENT, SESSION, Sequence(node.last() + 2));
     node.link(2, 70);
@@ -243,7 +243,7 @@ fn a_client_is_not_told_about_its_own_commands_after_the_one_that_it_has_named()
     let through = node.invalidation().through;
     node.link(2, 73);
     assert_eq!(heard(&node), through - 1, "not past the command of another client");
-    node.leases.table.lock().clients.drop_through(CLIENT, through, Instant::now());
+    node.leases.table.lock().clients.confirm_dropped(CLIENT, through, Instant::now());
     assert_eq!(heard(&node), node.last());
 
     node.receive(other, Command::Link { ino: Ino(2), parent: Ino::ROOT, name: name(74) });

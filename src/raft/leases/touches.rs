@@ -1,13 +1,15 @@
 //! The entries that this node has received and not applied yet, and what they touch.
 //!
-//! A node needs this to tell its clients what to drop, and to find the answers that its state is too old for. To
-//! *examine* an entry is to find the objects that it touches. Most commands name them: a write touches its inode.
+//! A node needs this knowledge to tell its clients what to drop from their caches, and to recognize the reads for which
+//! its own state is too old. To *examine* an entry is to find the *objects*, inodes and names, that it touches. Most
+//! commands name them: a write touches its inode.
 //!
-//! But what an expiry, the end of a session or an exchange touches depends on the state before it. For example, an
-//! expiry removes all names of a file, including one that the previous entry has added. That previous entry is applied
-//! only when everyone has heard it, so to wait for its state would take one round trip for each such entry. Instead the
-//! node applies the earlier entries to a copy of its state, which no reader sees ([`Preview`]). Cost: these entries are
-//! applied twice.
+//! But for some commands, such as an expiry or the end of a session, the objects depend on the state before the entry.
+//! For example, entry 41 adds a hard link to a file, and entry 42 expires the file, which removes all its names. So
+//! entry 42 can be examined only with the state after entry 41. But entry 41 is applied only when all holders of a
+//! lease have heard it, so waiting for that state would cost one round trip for each such entry. Instead the node
+//! *previews* the state: it applies entry 41 to a copy of its state, which no reader sees ([`Preview`]). Cost: entry 41
+//! is applied twice.
 
 use super::clients::{RequestId, Touched};
 use crate::base::types::{Entry, Stamped, body_length, entry_id};
@@ -36,19 +38,20 @@ pub struct Touches {
     /// The entries that are examined and not applied yet, oldest first.
     pending: VecDeque<ExaminedEntry>,
     /// The last pending entry that touches each object.
-    latest: HashMap<Object, u64>,
-    /// The pending entries whose objects are not listed, oldest first. They count as touching everything.
+    last_touching: HashMap<Object, u64>,
+    /// The pending entries whose objects are unknown or too many to list, oldest first. They count as touching
+    /// everything.
     unlisted: VecDeque<u64>,
     /// The last applied entry. The entries up to it are forgotten here.
     applied: u64,
     /// The result of the last preview: the state after one of the pending entries.
-    ahead: Option<Arc<State>>,
+    previewed: Option<Arc<State>>,
 }
 
 #[derive(Clone)]
 struct ReceivedEntry {
     id: EntryId,
-    /// `None`: a blank or a membership. What later entries touch does not depend on it.
+    /// The entry's request and times. `None`: the entry is blank or a membership, and touches nothing.
     stamped: Option<Arc<Stamped>>,
     body_length: u32,
 }
@@ -59,7 +62,8 @@ struct ExaminedEntry {
     objects: Vec<Object>,
 }
 
-/// The error of [`Touches::missing`]: entries that the state lacks are applied and forgotten by now.
+/// The error of [`Touches::last_missing`]: the caller's state is older than the published one, and the entries between
+/// the two are forgotten here.
 #[derive(Debug)]
 pub struct StateTooOld;
 
@@ -77,7 +81,7 @@ impl Preview {
             match entry.stamped.as_deref() {
                 Some(Stamped { cluster, wall, request }) => {
                     let stamp = Stamp { index, cluster: *cluster, wall: *wall };
-                    // A refusal leads to the next state as well.
+                    // Only the new state matters here, not whether the command was refused.
                     let _ = self.state.apply(stamp, request, entry.body_length.into());
                 }
                 None => self.state.skip(index),
@@ -87,9 +91,10 @@ impl Preview {
 }
 
 impl Touches {
-    /// Begin with a log that ends with `received`. The entries up to there need no examination, because a lease begins
-    /// after everything that the leader has by then.
-    pub fn after(received: Option<EntryId>) -> Touches {
+    /// Begin at the start of the node, whose log ends with `received`. The entries up to there are never examined. That
+    /// is safe, because a node with a new lease answers nothing before it has applied all entries that the leader had
+    /// when it gave the lease.
+    pub fn starting_after(received: Option<EntryId>) -> Touches {
         Touches { received, ..Touches::default() }
     }
 
@@ -117,7 +122,8 @@ impl Touches {
         }
     }
 
-    /// Examine entries in order, as far as the known states allow it. Returns those that touch something.
+    /// Examine entries in order, until one needs a state that is neither published nor previewed yet. Returns the newly
+    /// examined entries that touch something.
     pub fn examine(&mut self, published: &Arc<State>) -> Vec<Touched> {
         let state = self.newest(published).clone();
         let mut found = Vec::new();
@@ -125,7 +131,9 @@ impl Touches {
             let Some(touched) = entry.touched(&state) else { break };
             self.unexamined.pop_front();
             match &touched.objects {
-                Some(objects) => self.latest.extend(objects.iter().map(|object| (object.clone(), touched.index))),
+                Some(objects) => {
+                    self.last_touching.extend(objects.iter().map(|object| (object.clone(), touched.index)))
+                }
                 None => self.unlisted.push_back(touched.index),
             }
             self.pending.push_back(ExaminedEntry { entry, objects: touched.objects.clone().unwrap_or_default() });
@@ -140,7 +148,7 @@ impl Touches {
 
     /// The newer of the published state and the previewed one.
     fn newest<'a>(&'a self, published: &'a Arc<State>) -> &'a Arc<State> {
-        self.ahead.as_ref().filter(|ahead| ahead.applied() > published.applied()).unwrap_or(published)
+        self.previewed.as_ref().filter(|previewed| previewed.applied() > published.applied()).unwrap_or(published)
     }
 
     /// Whether an entry waits for the state before it.
@@ -148,9 +156,10 @@ impl Touches {
         !self.unexamined.is_empty()
     }
 
-    /// Prepare the next step towards the state that an entry waits for. `None`: no entry waits, or it waits for entries
-    /// from before the start of this node, which are not kept here.
-    pub fn preview(&self, published: &Arc<State>) -> Option<Preview> {
+    /// If an entry waits for the state before it, prepare a preview: a copy of the newest known state, with the pending
+    /// entries that follow that state. `None`: no entry waits, or the entry that follows the state is not pending,
+    /// because it was received before the start of this node.
+    pub fn next_preview(&self, published: &Arc<State>) -> Option<Preview> {
         if !self.is_waiting() {
             return None;
         }
@@ -158,6 +167,7 @@ impl Touches {
         let first = state.applied().0 + 1;
         let following = self.pending.range(self.position(first)?..).take(PREVIEW_ENTRIES_MAX);
         let mut entries = Vec::new();
+        // Entries must be applied without a gap in their indexes.
         for (ExaminedEntry { entry, .. }, expected_index) in following.zip(first..) {
             if entry.id.index != expected_index {
                 break;
@@ -168,11 +178,11 @@ impl Touches {
     }
 
     /// Keep the state of a finished preview, unless its entries have been applied or truncated meanwhile. It is enough
-    /// to check the last entry, because logs that have one entry in common have the same entries before it.
-    pub fn advance(&mut self, Preview { state, entries }: Preview) {
+    /// to check that the last entry is still pending: in Raft, an entry's id also determines all entries before it.
+    pub fn keep_preview(&mut self, Preview { state, entries }: Preview) {
         let is_pending = |id: EntryId| self.position(id.index).is_some_and(|at| self.pending[at].entry.id == id);
         if entries.last().is_some_and(|last| is_pending(last.id)) {
-            self.ahead = Some(Arc::new(state));
+            self.previewed = Some(Arc::new(state));
         }
     }
 
@@ -182,17 +192,17 @@ impl Touches {
     }
 
     /// Forget the entries up to `applied`, which the published state contains now.
-    pub fn apply(&mut self, applied: u64) {
+    pub fn forget_applied(&mut self, applied: u64) {
         self.applied = applied;
-        self.ahead.take_if(|ahead| ahead.applied().0 <= applied);
+        self.previewed.take_if(|previewed| previewed.applied().0 <= applied);
         while self.unlisted.front().is_some_and(|index| *index <= applied) {
             self.unlisted.pop_front();
         }
         let is_applied = |pending: &mut ExaminedEntry| pending.entry.id.index <= applied;
         while let Some(ExaminedEntry { entry, objects }) = self.pending.pop_front_if(is_applied) {
             for object in objects {
-                if self.latest.get(&object) == Some(&entry.id.index) {
-                    self.latest.remove(&object);
+                if self.last_touching.get(&object) == Some(&entry.id.index) {
+                    self.last_touching.remove(&object);
                 }
             }
         }
@@ -201,35 +211,38 @@ impl Touches {
     /// Forget the entries after `last`, which were never committed, and which the log has removed.
     pub fn truncate(&mut self, last: Option<EntryId>) {
         self.received = last;
-        self.ahead = None;
+        self.previewed = None;
         let end = last.map_or(0, |id| id.index);
         self.unexamined.retain(|entry| entry.id.index <= end);
         self.pending.retain(|pending| pending.entry.id.index <= end);
         self.unlisted.retain(|index| *index <= end);
-        self.latest.clear();
+        // A removed entry may have replaced an earlier one in `last_touching`, so build that map again.
+        self.last_touching.clear();
         for ExaminedEntry { entry, objects } in &self.pending {
-            self.latest.extend(objects.iter().map(|object| (object.clone(), entry.id.index)));
+            self.last_touching.extend(objects.iter().map(|object| (object.clone(), entry.id.index)));
         }
     }
 
-    /// Forget the entries up to `last`, which a snapshot has replaced.
+    /// Forget the entries up to `last`, because a Raft snapshot that ends with `last` has replaced the state.
     pub fn replace(&mut self, last: EntryId) {
         if self.received.is_none_or(|received| received.index < last.index) {
             self.received = Some(last);
         }
-        self.ahead = None;
+        self.previewed = None;
         self.unexamined.retain(|entry| entry.id.index > last.index);
-        self.apply(last.index);
+        self.forget_applied(last.index);
     }
 
-    /// The last entry that may touch one of these objects, and is missing in the state after the entry `applied`.
-    pub fn missing(&self, applied: u64, objects: &[Object]) -> Result<Option<u64>, StateTooOld> {
+    /// The last entry after `applied` that may touch one of these objects. `None`: there is no such entry, so an answer
+    /// about the objects from the state at `applied` is up to date.
+    pub fn last_missing(&self, applied: u64, objects: &[Object]) -> Result<Option<u64>, StateTooOld> {
         if applied < self.applied {
             return Err(StateTooOld);
         }
+        // Unexamined and unlisted entries may touch anything.
         let last_unexamined = self.unexamined.back().map(|entry| entry.id.index);
         let last_unlisted = self.unlisted.back().copied();
-        let last_touching = objects.iter().filter_map(|object| self.latest.get(object).copied()).max();
+        let last_touching = objects.iter().filter_map(|object| self.last_touching.get(object).copied()).max();
         let last = last_unexamined.max(last_unlisted).max(last_touching);
         Ok(last.filter(|index| *index > applied))
     }
@@ -247,7 +260,7 @@ impl ReceivedEntry {
             return Some(Touched { index, objects: Some(objects), request: Some(id) });
         }
 
-        // The command alone does not tell. Only the state directly before the entry does.
+        // The command alone does not tell what it touches. Only the state directly before the entry does.
         let applied = state.applied().0;
         if applied + 1 == index {
             Some(Touched { index, objects: state.touched_up_to(request, OBJECTS_MAX), request: None })
