@@ -5,7 +5,7 @@
 //! [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command and passes it to openraft. `storage`
 //! appends the entry, `transport` sends it to the followers, and `storage` applies it when it is committed.
 //!
-//! Each layer uses only itself and the layers above it.
+//! Each layer uses only itself and the layers with lower numbers.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
@@ -14,19 +14,23 @@
 //! | 3 | `members` | majorities, admission, the rules for changes of the membership, space on the members' disks, the bodies that a node keeps |
 //! | 4 | `leases` | nodes and mounts answer reads by themselves |
 //! | 5 | `parts` | what all later layers share |
-//! | 6 | `storage` | openraft's log storage and state machine, snapshots, housekeeping |
+//! | 6 | `storage` | openraft's log storage and state machine, Raft snapshots, freeing disk space |
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
 //! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
-//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, defragment files, tend witnesses |
+//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, defragment files, let witnesses free data |
 //! | 10 | `start` `recover` `stored` | the start of a replica; a new cluster from the log of a lost one; the files of a stopped node |
 //!
-//! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request
-//! (`proxy::client`).
+//! Deliberately absent: a replica never founds a cluster by itself, and never retries a proposal. The client repeats
+//! its request instead (`proxy::client`).
 //!
-//! Decisions. A restarted leader does not resume its term, and pre-vote is on. The log, its tail in memory and all
-//! peers share one copy of a proposal. At most 64 MiB of proposals are in flight. A storage error, a panic in openraft,
-//! or an entry that cannot be decoded ends the replica for good ([`Replica::failed`]). The process must then end, and
-//! its next start recovers.
+//! Decisions:
+//!
+//! * A restarted leader does not resume its term, because the other members must first admit the new process.
+//! * Pre-vote is on: a node begins an election only if a majority would vote for it.
+//! * A proposal is in memory only once. The log's writer, its cache of recent entries and the messages to all peers
+//!   share that copy. At most 64 MiB of proposals are in flight.
+//! * A storage error, a panic in openraft, or an entry that cannot be decoded ends the replica for good
+//!   ([`Replica::failed`]). The process must then end, and its next start recovers from the log.
 //!
 //! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.2. The workspace's `Cargo.toml` lists what we assume
 //! of that version, and comments name the places in its source.

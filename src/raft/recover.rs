@@ -3,11 +3,13 @@
 //! `keelfs recover` runs on a stopped node, preferably the one with the newest log ([`log_end`]). It tells the user
 //! which files will lack data ([`LostData`]), and then appends one more entry: a membership with only this node
 //! ([`lead_alone`]). A majority of the old members has never accepted that entry. That does no harm, because the new
-//! cluster has an id of its own, so that no process of the old one can take part.
+//! cluster has an id of its own, so that no process of the old cluster can take part.
 //!
-//! A node that was receiving a snapshot has *imported* bodies, of entries that it lacks. The new cluster must not take
-//! them for the bodies of its own entries with the same indexes. So in that case it begins with a snapshot above these
-//! indexes.
+//! One case needs care. A node that installs the Raft snapshot of a peer first *imports* the bodies to which the Raft
+//! snapshot refers: it stores each body under the index of its entry, without the entry. For example, the log ends with
+//! entry 100, and the node had imported the body of entry 120 when it stopped. If the new cluster wrote an entry 120 of
+//! its own, two different bodies would have that index. So the new cluster skips these indexes, and begins with a Raft
+//! snapshot at entry 121.
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
@@ -23,7 +25,7 @@ use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// How many entries are searched for the time of the last change.
+/// How many entries at the end of the log are searched for the time of the last change.
 const LOOK_BACK: u64 = 1000;
 /// How many entries of a directory are listed at once.
 const PAGE_ENTRIES: u32 = 1000;
@@ -34,7 +36,7 @@ pub struct LogEnd {
     /// The last entry of the log. Among several nodes, the one with the highest term here, and then the highest index,
     /// has all changes that any of them has.
     pub last: EntryId,
-    /// The time of the last change, by the clock of its leader. `None`: it is not in the log any more.
+    /// The time of the last change, by the wall clock of its leader. `None`: the end of the log contains no command.
     pub changed: Option<Timestamp>,
 }
 
@@ -57,6 +59,7 @@ pub fn log_end(log: &Log) -> io::Result<Option<LogEnd>> {
 pub struct LostData {
     /// Every path of every affected file, also in snapshots, sorted.
     pub paths: Vec<Vec<u8>>,
+    /// The indexes of the missing bodies, sorted.
     bodies: Vec<LogIndex>,
 }
 
@@ -75,8 +78,8 @@ impl LostData {
     }
 }
 
-/// The paths of all files with data in these sorted bodies, also in snapshots of the tree. The user needs all of them,
-/// because a body stays live until the last one is deleted.
+/// The paths of all files with data in these sorted bodies, also in snapshots of the tree. The user needs every path,
+/// because the state refers to a missing body until the last file with data in that body is deleted.
 fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
     // The directories that remain to be listed, each with its path.
     let mut directories = vec![(Vec::new(), Ino::ROOT)];
@@ -86,12 +89,13 @@ fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
 
     let mut paths = Vec::new();
     while let Some((directory_path, directory)) = directories.pop() {
-        let page = |after| state.answer(&Query::ReadDirectory { ino: directory, after, limit: PAGE_ENTRIES });
-        let mut after = 0;
-        while let Answer::Directory { entries, .. } = page(after).map_err(io_error)?
+        // List the directory page by page, until a page is empty. A cookie is a position in the listing.
+        let page_after = |after| state.answer(&Query::ReadDirectory { ino: directory, after, limit: PAGE_ENTRIES });
+        let mut cookie = 0;
+        while let Answer::Directory { entries, .. } = page_after(cookie).map_err(io_error)?
             && let Some(last) = entries.last()
         {
-            after = last.cookie;
+            cookie = last.cookie;
             for entry in entries {
                 let path = [&directory_path[..], b"/", entry.name.as_bytes()].concat();
                 let ino = entry.attributes.ino;
@@ -128,16 +132,20 @@ fn final_state(log: &Log) -> io::Result<State> {
 /// Change the log, which ends with `last`, so that this node is the only member from its next start on. The node must
 /// have a new cluster id already.
 pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: EntryId) -> io::Result<()> {
+    // The new cluster begins in a term after all that this node knows, in which the node has voted for itself.
     let voted = log.vote().map(|vote| decode_vote(&vote)).transpose().map_err(io_error)?;
     let term = voted.map_or(0, |vote| vote.term).max(last.term) + 1;
     let nodes = BTreeMap::from([(own, Member::at(address))]);
     let members = Membership::new(vec![BTreeSet::from([own])], nodes).map_err(io::Error::other)?;
     let vote = encode_formatted("vote", &StoredVote { term, node: own, committed: false }).map_err(io_error)?;
+
     prefer_own_bodies(log, last).await?;
 
     // If there are imported bodies beyond the end of the log, the new cluster begins after the last of them.
-    if let Some(last_imported) = log.stored_bodies(last.index + 1, usize::MAX).pop() {
-        // Mark all entries as committed, so that the purge keeps their bodies. The mark becomes durable with the vote.
+    let mut imported_beyond_log = log.stored_bodies(last.index + 1, usize::MAX);
+    if let Some(last_imported) = imported_beyond_log.pop() {
+        // `begin_with_snapshot` purges the log, and such a purge keeps only the bodies of committed entries. So mark
+        // all entries as committed. Saving the vote also makes that mark durable.
         log.save_committed(Some(last));
         durable(|done| log.save_vote(vote, done)).await?;
         return begin_with_snapshot(log, EntryId { term, node: own, index: last_imported + 1 }, members).await;
@@ -152,17 +160,21 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
 
 /// Where the log has both an uncommitted entry and an imported body, replace the imported body with the entry's own.
 ///
-/// The entries of this log become committed, also where the old cluster has committed other entries. An imported body
-/// belongs to the old cluster's entry, and after a purge it would take the place of the right body.
+/// The old cluster may have committed a different entry at that index, and the imported body belongs to that entry. But
+/// the new cluster commits the entry of this log. Once this entry is purged, reads would get the imported body.
 async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
-    // A completely received snapshot of the old cluster replaces the log, so the imported bodies are the right ones.
+    // If the newest Raft snapshot ends with an entry that this log lacks, the node has received it completely from a
+    // peer. That Raft snapshot replaces the entries of the log, so the imported bodies are the right ones.
     if let Ok(Some(meta)) = snapshot::newest(log)
         && log.entry_id(meta.last.index) != Some(meta.last)
     {
         return Ok(());
     }
-    let uncertain = log.committed().map_or(0, |committed| committed.index + 1)..=last.index;
-    for index in uncertain.filter(|index| log.entry_id(*index).is_some() && log.has_import(*index)) {
+
+    let first_uncommitted = log.committed().map_or(0, |committed| committed.index + 1);
+    let has_entry_and_import = |index: &u64| log.entry_id(*index).is_some() && log.has_import(*index);
+    for index in (first_uncommitted..=last.index).filter(has_entry_and_import) {
+        // Read the entry's own body, and import it in place of the peer's.
         let length = log.body_length(index).unwrap_or(0);
         let body = log.read_body(index, 0, length).map_err(io_error)?;
         durable(|done| log.import_body(index, body, done)).await?;
@@ -170,8 +182,8 @@ async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
     Ok(())
 }
 
-/// Apply the whole log, and store the result as a snapshot that ends with this membership. The membership gets the
-/// entry `id`, or a later index if the state is beyond that.
+/// Apply the whole log, store the result as a Raft snapshot with the membership `members`, and purge the log. The Raft
+/// snapshot ends with the entry `id`, whose index is raised if the state has applied that index already.
 async fn begin_with_snapshot(log: &Log, mut id: EntryId, members: Membership) -> io::Result<()> {
     let mut state = final_state(log)?;
     id.index = id.index.max(state.applied().0 + 1);

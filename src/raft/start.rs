@@ -1,8 +1,13 @@
 //! How a replica is started.
 //!
-//! A start has three steps. It loads the newest snapshot, and creates the shared [`Parts`]. It then starts openraft,
-//! which replays the committed entries after the snapshot. Finally it spawns the background tasks, which run until the
-//! replica stops. The node takes part in elections only later, when one of these tasks has got it admitted.
+//! A start has three steps:
+//!
+//! 1. Load the newest Raft snapshot, and create the components that all tasks share ([`Parts`]).
+//! 2. Start openraft, which replays the committed entries after the Raft snapshot.
+//! 3. Spawn the background tasks, which run until the replica stops.
+//!
+//! The node does not take part in elections yet when the start returns. One of the tasks, [`join_elections`], first
+//! asks the other members to admit this process.
 
 use super::base::blocking::{blocking, io_error};
 use super::base::clock::Clock;
@@ -44,8 +49,8 @@ use tokio_util::sync::CancellationToken;
 type Addresses = BTreeMap<NodeId, NodeAddress>;
 
 impl Replica {
-    /// Load the newest snapshot, replay the entries after it that are known to be committed, and start Raft. `members`
-    /// contains the addresses of the nodes until there is a membership.
+    /// Load the newest Raft snapshot, replay the entries after it that are known to be committed, and start Raft.
+    /// `members` gives the addresses of the nodes, which are used until this node knows a membership.
     pub async fn start_tuned<A: Into<NodeAddress>>(
         own: Identity,
         log: Log,
@@ -57,7 +62,8 @@ impl Replica {
         Replica::start_boxed(own, log, members, timing, tuning).await
     }
 
-    /// Not generic, and boxed. Otherwise each crate that starts a replica would compile all of openraft's tasks.
+    /// Wraps [`Replica::assemble`] in a function that is not generic, and returns a boxed future. Otherwise each crate
+    /// that starts a replica would compile all of openraft's tasks again.
     #[inline(never)]
     fn start_boxed(
         own: Identity,
@@ -69,6 +75,7 @@ impl Replica {
         Box::pin(Replica::assemble(own, log, members, timing, tuning))
     }
 
+    /// The three steps of a start.
     async fn assemble(
         own: Identity,
         log: Log,
@@ -82,8 +89,8 @@ impl Replica {
         let raft = start_raft(&parts, loaded, timing).await?;
 
         let (report_leader, leader) = watch::channel(None);
-        let compared = Arc::default();
-        spawn_tasks(&raft, &parts, start.run, timing, tuning, Arc::clone(&compared));
+        let last_comparison = Arc::default();
+        spawn_tasks(&raft, &parts, start.run, timing, tuning, Arc::clone(&last_comparison));
         tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));
 
         let inner = ReplicaInner {
@@ -103,7 +110,7 @@ impl Replica {
             horizon_lock: Arc::default(),
             kept_bytes: Default::default(),
             leader,
-            compared,
+            compared: last_comparison,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),
             silence_max: timing.election_max * 2,
             voter_lease: timing.election_max,
@@ -114,7 +121,7 @@ impl Replica {
     }
 }
 
-/// Load the newest snapshot, and create the parts around its state. Also returns the snapshot's metadata.
+/// Load the newest Raft snapshot, and create the parts around its state. Also returns the Raft snapshot's metadata.
 async fn create_parts(
     own: Identity,
     node: NodeId,
@@ -126,23 +133,27 @@ async fn create_parts(
     let log_failure = failure.clone();
     log.on_failure(Box::new(move |error| log_failure.report(ReplicaFailure::Storage(error))));
 
-    // The peers come first, because a damaged snapshot is replaced with the state of one of them.
+    // The peers are created before the Raft snapshot is loaded, because a damaged one is fetched from a peer.
     let admission = Arc::<AdmissionControl>::default();
     let metrics = admission.metrics.clone();
     let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
 
-    // A restarted voter does not know when it last heard a leader, so it does not vote for one voter lease.
+    // A voter that has heard from a leader votes for no other node for the time `voter_lease`, and the leader's leases
+    // rely on that. A restarted voter has forgotten when it last heard from a leader, so it waits for all of that time.
+    let voter_lease = timing.election_max;
     let has_voted = log.vote().is_some();
-    let silence = has_voted.then_some(timing.election_max);
-    let trust = Trust::new(timing.election_max, silence, metrics.clone());
+    let wait_before_voting = has_voted.then_some(voter_lease);
+    let trust = Trust::new(voter_lease, wait_before_voting, metrics.clone());
 
     let retention = Retention::new(node);
     let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
     let published = Arc::new(Published::new(state));
     let leases = Leases::new(trust, published.clone(), log.state().last);
+    // The log may still have entries that the Raft snapshot covers. Purge them if they are damaged, or contradict it.
     if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
         entries::purge_bad(&log, snapshot).await.context("cannot purge the log")?;
     }
+    // From now on, the admission checks other nodes against the state.
     let _ = admission.published.set(published.clone());
 
     let parts = Arc::new(Parts {
@@ -167,8 +178,8 @@ async fn create_parts(
     Ok((parts, loaded))
 }
 
-/// Start openraft with our network, log storage and state machine. `loaded` describes the snapshot of the published
-/// state.
+/// Start openraft with our network, log storage and state machine. `loaded` describes the Raft snapshot from which the
+/// published state was loaded.
 async fn start_raft(parts: &Arc<Parts>, loaded: SnapshotMeta, timing: Timing) -> anyhow::Result<Raft> {
     let config = config(timing)?;
     let network = Network(parts.clone());
@@ -176,7 +187,7 @@ async fn start_raft(parts: &Arc<Parts>, loaded: SnapshotMeta, timing: Timing) ->
     let machine = Machine::new(parts.clone(), loaded);
     let started = Raft::new(parts.own, config, network, store, machine).await;
 
-    // If a storage error was reported, it says more than the error that openraft made of it.
+    // openraft reduces a storage error to text. So prefer the original error, if one was reported.
     let explain = |error| match parts.failure.get() {
         Some(failure) => failure.into_error(),
         None => anyhow::Error::from(error),
@@ -186,18 +197,18 @@ async fn start_raft(parts: &Arc<Parts>, loaded: SnapshotMeta, timing: Timing) ->
     Ok(raft)
 }
 
-/// Spawn the background tasks. `run` identifies this start of the node, and `compared` receives the results of the
-/// comparisons of states.
+/// Spawn the background tasks. `run` identifies this start of the node. One task compares the hash of this node's state
+/// with those of the peers, and stores the result in `last_comparison`.
 fn spawn_tasks(
     raft: &Raft,
     parts: &Arc<Parts>,
     run: u64,
     timing: Timing,
     tuning: Tuning,
-    compared: Arc<parking_lot::Mutex<Comparison>>,
+    last_comparison: Arc<parking_lot::Mutex<Comparison>>,
 ) {
     spawn(raft, parts, move |raft, parts| Housekeeping { raft, parts, tuning }.run());
-    spawn(raft, parts, move |raft, parts| compare::run(raft, parts, compared));
+    spawn(raft, parts, move |raft, parts| compare::run(raft, parts, last_comparison));
     spawn(raft, parts, |_, parts| dead_bodies::run(parts));
     spawn(raft, parts, join_elections);
     spawn(raft, parts, |_, parts| async move { parts.downtime.run(&parts.metrics).await });
@@ -227,7 +238,8 @@ fn spawn<T: Future<Output: Send> + Send + 'static>(
     tokio::spawn(parts.stop.clone().run_until_cancelled_owned(task(raft.clone(), parts.clone())));
 }
 
-/// Load the newest snapshot. If it is damaged and the log alone is not enough, replace it with the state of a peer.
+/// Load the newest Raft snapshot. If it is damaged, and the log no longer has the entries to rebuild the state, replace
+/// it with the state of a peer.
 async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Result<(SnapshotMeta, State)> {
     let load_from_disk = || {
         let log = log.clone();
@@ -248,12 +260,13 @@ async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Resul
     Ok((meta.snapshot_meta().map_err(io_error)?, state))
 }
 
-/// Report changes of the leader, and the end of Raft.
+/// Follow openraft's status: send each change of the leader to `leader`, and report a failure if openraft ends by
+/// itself.
 async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>, parts: Arc<Parts>) {
     loop {
         let current = {
             let role = role.borrow_and_update();
-            // This node counts only if it does lead.
+            // If openraft names this node as the leader although the node has another role, no leader is known.
             role.current_leader.filter(|node| *node != role.id || role.state.is_leader())
         };
         let has_changed = leader.send_if_modified(|known| std::mem::replace(known, current) != current);
@@ -263,14 +276,16 @@ async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>
                 None => tracing::info!("no leader is known"),
             }
         }
-        // openraft drops the sender when it ends, after it has reported why.
         match parts.stop.run_until_cancelled(role.changed()).await {
             Some(Ok(())) => {}
+            // The channel is closed, so openraft has ended, although the replica was not stopped. openraft has put the
+            // reason into its metrics before.
             Some(Err(_)) if !parts.stop.is_cancelled() => {
                 let why = parts.metrics.now().running_state.err().map(|fatal| fatal.to_string());
                 leader.send_replace(None);
                 return parts.failure.report(ReplicaFailure::Raft(why.unwrap_or_else(|| "raft has ended".into())));
             }
+            // The replica was stopped.
             _ => return,
         }
     }

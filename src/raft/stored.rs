@@ -1,9 +1,11 @@
 //! Reads the tree of a stopped node from its log, without Raft and without a change on its disk, as `backup --data`
 //! does.
 //!
-//! All entries are applied, even those that the log does not know to be committed: after a crash, it does not know that
-//! of its last ones. [`recover`](super::recover) does the same. Nothing is applied after a lost entry, because without
-//! it the later ones may mean other inodes.
+//! The log records only with a delay which entries are committed, so after a crash its last committed entries look
+//! uncommitted. Therefore all entries are applied, committed or not. [`recover`](super::recover) does the same.
+//!
+//! Nothing is applied after an unreadable entry. Inode numbers follow from all earlier entries, so without that entry,
+//! the numbers in later commands could refer to other files.
 
 use super::base::blocking::io_error;
 use super::base::errors::storage_error;
@@ -20,7 +22,8 @@ use std::path::Path;
 /// The newest state of a stopped node, and the data of its files.
 pub struct StoredTree {
     pub state: State,
-    /// Why the state may lack changes that the node has had. Damaged data of files shows only when it is read.
+    /// Descriptions of the damage found in the log, because of which the state may lack changes. Damage to the contents
+    /// of files is not listed: only [`StoredTree::read`] notices it.
     pub damage: Vec<String>,
     /// The log ends in an incomplete write, as after a crash. A disk that has lost the end of the log looks the same.
     pub is_torn: bool,
@@ -31,6 +34,7 @@ impl StoredTree {
     /// Open the log in `directory`, and replay it. A damaged log gives what is left of the tree. No node may use the
     /// directory meanwhile.
     pub fn open(directory: &Path) -> io::Result<StoredTree> {
+        // Nothing is written, so the log needs no thread for its writer (`Pumped`).
         let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
         let disk = ReadOnlyDisk::open(directory)?;
         let first_damage = match StoredTree::open_intact(disk, options.clone()) {
@@ -38,6 +42,7 @@ impl StoredTree {
             result => return result,
         };
 
+        // The log is damaged, so salvage it: open what is left. If that finds the first damage again, list it once.
         let (log, found) = Log::salvage(ReadOnlyDisk::open(directory)?, options).map_err(io_error)?;
         let mut damage = vec![first_damage.clone()];
         damage.extend(found.iter().map(StorageError::to_string).filter(|text| *text != first_damage));
@@ -51,18 +56,21 @@ impl StoredTree {
         Ok(StoredTree { is_torn, ..tree })
     }
 
-    /// Load the newest snapshot, and apply the later entries up to the first unreadable one, which is added to
+    /// Load the newest Raft snapshot, and apply the later entries up to the first unreadable one, which is added to
     /// `damage`.
     pub(crate) fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
         let (mut state, first) = match snapshot::load(&log)? {
             None => (State::new(), 0),
-            // The node was installing this snapshot of a peer. Its own entries are from another history, so none is
-            // applied.
-            Some((meta, state)) if log.entry_id(meta.last.index) != Some(meta.last) => (state, u64::MAX),
+            // The log lacks the last entry of the Raft snapshot, so the node was installing it from a peer. The
+            // entries of the log do not continue that state, and none of them is applied.
+            Some((meta, state)) if log.entry_id(meta.last.index) != Some(meta.last) => {
+                return Ok(StoredTree { state, damage, is_torn: false, log });
+            }
             Some((meta, state)) => (state, meta.last.index + 1),
         };
         let end = log.state().last.map_or(0, |last| last.index + 1);
         let with_bodies = false;
+        // Read one entry at a time, so that all entries before an unreadable one are applied.
         for index in first..end {
             match log.entries(index, index + 1, 0, with_bodies) {
                 Ok(entries) => {
@@ -98,7 +106,7 @@ impl StoredTree {
     }
 }
 
-/// Whether a salvage may help against this error. It does not help against missing permissions.
+/// Whether this error means that the log is damaged, so that salvaging it may help. Missing permissions are no damage.
 fn is_damage(error: &io::Error) -> bool {
     match storage_error(error) {
         Some(StorageError::Damaged { .. }) => true,
