@@ -1,16 +1,19 @@
 //! The shadow: the part of the state that a client has borrowed for write-behind.
 //!
-//! A mount with write-behind must return the result of a change before the cluster has executed it. So the mount
-//! executes the change on a [`State`] with only the borrowed inodes, and the rules of the file system exist only once.
-//! For example:
+//! A mount with write-behind borrows inodes from the cluster, changes them without asking, and queues the changes. So
+//! the mount must return the result of a change before the cluster has executed it. To find that result, the mount
+//! executes the change on its *shadow*: a [`State`] with only the borrowed inodes. In this way the rules of the file
+//! system need no second implementation. For example:
 //!
-//! 1. A program creates `/a/f`. [`Shadow::plan`] says that the shadow lacks `/a`, so the mount asks for a grant.
+//! 1. A program creates `/a/f`. [`Shadow::plan`] says that the shadow lacks `/a`. So the mount sends a *grant*, the log
+//!    entry that adds inodes to its delegation. The mount is the *holder* of these inodes.
 //! 2. The node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`. [`Shadow::take`] adds the image.
-//! 3. Once the shadow knows that the name is free, [`Shadow::execute`] creates the file, and returns the [`Change`] to
-//!    queue.
+//! 3. An image does not list the entries of its directory. So the mount looks up `f` in the cluster, and tells the
+//!    shadow by [`Shadow::note_free`] that the name is free.
+//! 4. [`Shadow::execute`] creates the file, and returns the [`Change`] to queue.
 //!
-//! The shadow has all names of its inodes, but not all entries of its directories. Its results are those that the
-//! cluster will have, except for versions, change indexes and fencing tokens, which are lower.
+//! The shadow's results are those that the cluster will have, except for the values that follow from the index of a log
+//! entry: versions, change indexes and fencing tokens. The entry does not exist yet, so the shadow's values are lower.
 
 use crate::interface::description::Operand;
 use crate::interface::queueing::Exception;
@@ -39,21 +42,22 @@ const ITEM_BYTES: usize = 128;
 pub struct DelegationStatus {
     /// The id of the delegation. `None` if the session has no delegation.
     pub delegation: Option<LogIndex>,
-    /// Why the holder must return the delegation. Without a delegation, this is `View` while a waiting view prevents
-    /// one.
+    /// Why the holder is asked to return the delegation, if it is. For a session without a delegation, `Cause::View`
+    /// here means that no delegation may begin now, because a view is waiting for all delegations to end.
     pub recalled: Option<Cause>,
-    /// The leader's clock at the latest entry.
+    /// The leader's clock at the latest entry of the session's queue.
     pub clock: Timestamp,
-    /// The leader's clock at its response. Earlier releases lack this field, so it is sent beside the encoded status.
+    /// The leader's clock when it responded. Earlier releases decode the status without this field, so the field is
+    /// sent separately, in the body of the response. `None` if the leader has not sent it.
     #[serde(skip)]
     pub answered: Option<Timestamp>,
-    /// The inodes of the latest grant that the session holds.
+    /// The images of those inodes that the latest grant has asked for, and that the session has got.
     pub images: Vec<Image>,
     /// The format, the applied index and the wall time of the node's state.
     format: u32,
     applied: LogIndex,
     wall: Timestamp,
-    /// The unused numbers for the inodes that the session creates.
+    /// The unused inode numbers that the cluster has reserved for the inodes that the session creates.
     numbers: Range<u64>,
     /// A borrowed inode has a quota, or is below one.
     has_quotas: bool,
@@ -78,10 +82,11 @@ pub struct Image {
 pub struct Shadow {
     state: State,
     session: SessionId,
-    /// The inodes of which the shadow has all entries: those that were empty when they were granted, or were created
-    /// since.
+    /// The directories of which the shadow has all entries: those that were empty when they were granted, or were
+    /// created since. The set also contains the inodes that are no directories, which have no entries.
     complete: BTreeSet<Ino>,
-    /// Names in the other directories that are known to be free, unless `state` has a dentry for them.
+    /// Names at which the cluster has nothing that the shadow lacks, in directories that are not `complete`. Such a
+    /// name is free unless `state` has a dentry for it.
     free: BTreeSet<(Ino, Name)>,
     /// `numbers`, `has_quotas` and `is_scoped` are as in [`DelegationStatus`].
     numbers: Range<u64>,
@@ -94,7 +99,8 @@ pub struct Shadow {
 /// Whether a shadow can execute a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The shadow can execute the command. `file` is the file that may get a new version.
+    /// The shadow can execute the command. `file` is the file to which the command may give a new version. The caller
+    /// needs to know that file, because all changes in one log entry together may give only one file a new version.
     Ready { file: Option<Ino> },
     /// The shadow first needs these inodes, and must learn what is at these names. If both lists are empty, it needs
     /// numbers for new inodes.
@@ -129,10 +135,12 @@ impl State {
         }
     }
 
-    /// The image of an inode. `root` is the directory of a scoped certificate, which the client knows as [`Ino::ROOT`].
+    /// The image of an inode. If the client has a scoped certificate, `root` is the directory to which it is
+    /// restricted. The client sees that directory as [`Ino::ROOT`].
     fn image(&self, ino: Ino, root: Option<Ino>) -> Option<Image> {
         let inode = self.inodes.get(&ino)?.clone();
-        let data = if inode.allocated() == inode.size() {
+        let has_no_holes = inode.allocated() == inode.size();
+        let data = if has_no_holes {
             // A file without holes may have very many extents, so it is described by as few ranges as possible.
             let length = |at| u32::try_from(inode.size().saturating_sub(at)).unwrap_or(u32::MAX);
             (0..inode.size()).step_by(u32::MAX as usize).map(|at| (at, length(at))).collect()
@@ -152,7 +160,8 @@ impl State {
 impl Shadow {
     pub fn new(session: SessionId) -> Shadow {
         let mut state = State { format: FORMAT, ..State::without_root() };
-        // The state needs a session as the holder of orphans. Otherwise it would delete a file with its last name.
+        // An inode that loses its last name stays as an orphan only if some session may have it open. So the state
+        // needs a session. Otherwise it would delete a file that a program still uses.
         state.put_session(
             session,
             Session { label: "".into(), last_seen: ClusterTime(0), first_outstanding: Sequence(0), kept: 0 },
@@ -176,6 +185,7 @@ impl Shadow {
         self.has_quotas = status.has_quotas;
         self.state.wall = self.state.wall.max(status.wall);
         self.is_scoped = status.is_scoped;
+        // The node does not know which numbers the queued changes have used. So only a new range replaces the own one.
         if status.numbers.end > self.numbers.end {
             self.numbers = status.numbers;
         }
@@ -210,10 +220,12 @@ impl Shadow {
         }
     }
 
+    /// The session that has borrowed the inodes.
     pub fn session(&self) -> SessionId {
         self.session
     }
 
+    /// Whether this inode is in the shadow.
     pub fn holds(&self, ino: Ino) -> bool {
         self.state.inodes.contains(&ino)
     }
@@ -223,6 +235,7 @@ impl Shadow {
         self.state.inodes.len()
     }
 
+    /// All inodes in the shadow.
     pub fn held(&self) -> Vec<Ino> {
         self.state.inodes.iter().map(|(ino, _)| *ino).collect()
     }
@@ -234,7 +247,7 @@ impl Shadow {
 
     /// Whether the delegation has grown so large that it should be returned.
     pub fn is_full(&self) -> bool {
-        // A quarter of a delegation's limit is left for the directories above the borrowed inodes.
+        // The limit of a delegation also counts the directories above the borrowed inodes. A quarter is left for them.
         let has_many_inodes = self.inodes() > DELEGATED_INODES_MAX / 4 * 3;
         let items = self.state.extents.len().saturating_add(self.free.len());
         let bytes = items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes);
@@ -246,13 +259,14 @@ impl Shadow {
         self.state.uses(command)
     }
 
-    /// Whether the cluster would refuse this command until the delegation has ended, as far as the shadow can tell.
+    /// Whether a command uses an inode of the shadow. If such a command is sent without being queued, the cluster
+    /// refuses it until the delegation has ended.
     pub fn is_used_by(&self, command: &Command) -> bool {
         self.state.uses(command).into_iter().any(|ino| self.holds(ino))
     }
 
-    /// Record that this name was free at some time after its directory was granted. No other client can have
-    /// created the name since then.
+    /// Record that this name was free at some time after its directory was granted. No other client can have created
+    /// the name since then, because only the holder changes a borrowed directory.
     pub fn note_free(&mut self, parent: Ino, name: &Name) {
         if !self.complete.contains(&parent) {
             self.free.insert((parent, name.clone()));
@@ -269,7 +283,10 @@ impl Shadow {
     /// Whether the shadow can execute a command, or what it needs first.
     pub fn plan(&self, command: &Command) -> Plan {
         let Some(queueing) = command.queueing() else { return Plan::Never };
+        // With a scoped certificate, a client may read a file without a name only if its node has seen it use the file.
+        // So the command that creates such a file must pass through the node at once.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
+        // The shadow knows no quotas. It relies on the space that the delegation has reserved in them.
         let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
         if node_must_see_it || may_exceed_quota || !self.state.may_be_queued(command) {
             return Plan::Never;
@@ -280,7 +297,8 @@ impl Shadow {
         let names: Vec<_> = unknown.map(|(parent, name)| Location { parent, name: name.clone() }).collect();
         let lacks_number = !self.has_numbers() && command.creates();
         if inodes.is_empty() && names.is_empty() && !lacks_number {
-            Plan::Ready { file: self.state.versioned(command, Some(Ino(self.numbers.start))) }
+            let next_new_inode = Ino(self.numbers.start);
+            Plan::Ready { file: self.state.file_with_new_version(command, Some(next_new_inode)) }
         } else {
             Plan::Lacks { inodes, names }
         }
@@ -295,7 +313,8 @@ impl Shadow {
         command: &Command,
     ) -> Result<(Reply, Change), Refusal> {
         let mut time = self.state.next_wall(time);
-        // After a clock was set back, an inode may have this ctime already. The cluster would refuse the change.
+        // The cluster refuses a queued change whose time equals the ctime of an inode that the change uses. That can
+        // happen after a clock was set back, so such times are skipped.
         let used = self.state.uses(command);
         while used.iter().any(|ino| self.state.inodes.get(ino).is_some_and(|inode| inode.ctime == time)) {
             time = time.after(1);
@@ -313,12 +332,14 @@ impl Shadow {
             body_offset: 0,
             made,
         };
-        // Nobody watches a shadow. Marking its events as incomplete saves the search for their paths.
+        // A command records events for `keelfs watch`, but nobody watches a shadow. While the events are marked as
+        // incomplete, none are recorded, which saves the search for their paths.
         self.state.events = Events::default();
         self.state.events.is_incomplete = true;
         let reply = self.state.execute(&entry, command)?;
 
         self.state.wall = time;
+        // From now on only the shadow's dentries say what is at these names: a name that the command removed is free.
         for (parent, name) in names_in(command) {
             self.note_free(parent, name);
         }
@@ -340,8 +361,10 @@ impl Shadow {
                 None => self.knows(*parent, name).then(|| self.state.answer(query)),
             },
             Query::ReadDirectory { ino, .. } => self.complete.contains(ino).then(|| self.state.answer(query)),
-            // The shadow finds the parent only if it has both directories. Otherwise the cluster answers.
+            // The shadow finds the parent only if it has both directories. So an error means that only the cluster
+            // knows.
             Query::Parent { .. } => self.state.answer(query).ok().map(Ok),
+            // Only the cluster can compute the virtual attributes, `user.keelfs.*`.
             Query::Xattr { name, .. } if syntax::virtual_name(name).is_some() => None,
             Query::Attributes { ino }
             | Query::ReadLink { ino }

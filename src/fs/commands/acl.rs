@@ -1,8 +1,11 @@
 //! POSIX access control lists: acl(5); POSIX.1e draft 17, section 23.
 //!
-//! The kernel of each machine reads the lists and checks access. This file stores them, lets new inodes inherit them,
-//! and keeps them consistent with the mode. A list is an extended attribute with the name and the format that Linux
-//! uses (`linux/posix_acl_xattr.h`). All numbers are little-endian:
+//! An inode may have an *access list*, which says who may use the inode. A directory may also have a *default list*,
+//! which new inodes in the directory inherit. The kernel of each machine reads the lists and checks access. This file
+//! stores the lists, lets new inodes inherit them, and keeps them consistent with the mode.
+//!
+//! A list is an extended attribute with the name and the format that Linux uses (`linux/posix_acl_xattr.h`). All
+//! numbers are little-endian:
 //!
 //! ```text
 //! list  = version u32 = 2, entry*
@@ -36,7 +39,7 @@ const ENTRY_BYTES: usize = 8;
 
 /// Permission bits of a mode: owner, group and others.
 pub(crate) const PERMISSIONS: u32 = 0o777;
-/// Permission bits of one of these classes.
+/// The bits for read, write and execute of one class of users, or of one entry.
 const CLASS: u16 = 0o7;
 
 /// A valid list. Each `u16` is the permission bits of one entry.
@@ -67,8 +70,8 @@ struct AclEntry {
 }
 
 impl Acl {
-    /// Fails with `Invalid` if the list is invalid by acl(5), and with `XattrTooLarge` if the kernel could not read it
-    /// back.
+    /// Decode a list in the format of Linux. Fails with `Invalid` if the list is invalid by acl(5), and with
+    /// `XattrTooLarge` if the kernel could not read it back.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Acl, Refusal> {
         if bytes.len() > ACL_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);
@@ -124,8 +127,9 @@ impl Acl {
 }
 
 impl Attributes {
-    /// Whether the mode and the access list grant the permission bits `wanted` to a user: the access check algorithm of
-    /// acl(5).
+    /// Whether a user has the permissions `wanted` (4 read, 2 write, 1 execute) on this inode, by the access check
+    /// algorithm of acl(5). `list` is the inode's encoded access list, if it has one. `is_in_group` tells whether the
+    /// user is in a group.
     pub fn grants(&self, list: Option<&[u8]>, uid: u32, is_in_group: impl Fn(u32) -> bool, wanted: u32) -> bool {
         let has = |bits: u32| bits & wanted == wanted;
         if uid == self.uid {
@@ -147,11 +151,13 @@ impl Attributes {
         // One of the user's groups must grant all wanted bits. Only a user in none of the groups counts among the
         // others.
         let groups = [Named { id: self.gid, permissions: acl.group }].into_iter().chain(acl.groups);
-        let grants = groups.filter(|group| is_in_group(group.id)).map(|group| has(group.permissions.into()));
-        match grants.reduce(|one, other| one || other) {
-            Some(any_grants) => group_bits_allow && any_grants,
-            None => others_allow,
+        let mut is_in_any_group = false;
+        let mut any_group_allows = false;
+        for group in groups.filter(|group| is_in_group(group.id)) {
+            is_in_any_group = true;
+            any_group_allows |= has(group.permissions.into());
         }
+        if is_in_any_group { group_bits_allow && any_group_allows } else { others_allow }
     }
 }
 
@@ -221,7 +227,7 @@ pub(crate) struct Inherited {
 }
 
 impl State {
-    /// The list of an inode, if it has one. Stored lists are valid (I16).
+    /// The list of an inode, if it has one. Only valid lists are stored, so parsing does not fail.
     pub(crate) fn acl(&self, ino: Ino, kind: AclKind) -> Option<Acl> {
         let stored = self.xattrs.get(&(ino, Bytes::from_static(kind.name())))?;
         Acl::parse(stored).ok()
@@ -237,6 +243,7 @@ impl State {
         let Some(default) = self.acl(directory, AclKind::Default) else {
             return without_lists(mode & !(umask & PERMISSIONS));
         };
+        // Keep only the permissions that the default list grants too. The bits for setuid, setgid and sticky all stay.
         let limited_mode = mode & (default.mode() | !PERMISSIONS);
         let access = Some(default.clone().with_mode(limited_mode)).filter(|access| !access.is_minimal());
         let is_directory = matches!(kind, InodeKind::Directory { .. });
@@ -279,10 +286,11 @@ impl State {
         if acl.is_some() && kind == AclKind::Default && !inode.is_directory() {
             return Err(Refusal::NotDirectory);
         }
-        // A minimal access list only sets the mode.
+        // A minimal access list is not stored: it only sets the mode, and removes the former list.
         let stored = acl.as_ref().filter(|acl| kind == AclKind::Default || !acl.is_minimal()).map(Acl::bytes);
         self.check_xattr_space(ino, kind.name(), stored.as_deref())?;
-        if acl.is_none() && self.acl(ino, kind).is_none() {
+        let removes_missing_list = acl.is_none() && self.acl(ino, kind).is_none();
+        if removes_missing_list {
             return Ok(Reply::Done);
         }
 

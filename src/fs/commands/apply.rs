@@ -5,9 +5,11 @@
 //! client sends an `Append` with the sequence number 7, loses its connection, and sends the request again. The log then
 //! has the request twice, but the second entry only returns the kept result of the first.
 //!
-//! * A request that was abandoned, or whose session has ended, is refused and not executed.
-//! * A request beyond the limit of outstanding requests is refused as well, and so is a request that must wait for a
-//!   delegation. These two refusals are not kept, so the request may be executed when it arrives again.
+//! * A request is not executed if its session has ended, or if its client has abandoned it: its sequence number is
+//!   below `first_outstanding`.
+//! * A request is refused for the moment if its session keeps too many results already, or if it needs an inode that a
+//!   mount has borrowed for write-behind. In the latter case the delegation is *recalled*: the mount is asked to return
+//!   it. These two refusals are not kept, so the request may be executed when it arrives again.
 
 use super::cas::PutTarget;
 use super::names::RequestedMode;
@@ -21,6 +23,9 @@ use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Requ
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
 
+/// The session id in a request that belongs to no session.
+const NO_SESSION: SessionId = SessionId(0);
+
 impl State {
     /// Apply one committed request. Equal states, stamps, requests and body lengths give equal results on all replicas.
     ///
@@ -29,6 +34,7 @@ impl State {
     /// The applied index becomes `stamp.index` whatever the result. If `stamp.index` is not above the applied index,
     /// the request is refused with `Invalid` and nothing changes.
     pub fn apply(&mut self, stamp: Stamp, request: &Request, body_length: u64) -> Outcome {
+        // The state has only the events (for `keelfs watch`) of the latest entry.
         self.events = Events::default();
         if stamp.index <= self.applied {
             return Err(Refusal::Invalid);
@@ -42,22 +48,26 @@ impl State {
             clock: self.clock,
             session: request.session,
             credentials: request.credentials,
+            // These two fields have other values only for the queued changes of write-behind.
             body_offset: 0,
             made: None,
         };
-        match request.session {
-            SessionId(0) => self.apply_outside_session(&entry, &request.command, body_length),
-            _ => self.apply_in_session(&entry, request, body_length),
+        if request.session == NO_SESSION {
+            self.apply_outside_session(&entry, &request.command, body_length)
+        } else {
+            self.apply_in_session(&entry, request, body_length)
         }
     }
 
-    /// Take over the index and the times of an entry. Cluster time never falls.
+    /// Take over the index and the times of an entry. Cluster time never falls. `clock` is the leader's wall clock as
+    /// it is, and `wall` is the time that changed files get, which is adjusted so that it normally rises.
     fn advance(&mut self, stamp: Stamp) {
         self.applied = stamp.index;
         self.cluster = self.cluster.max(stamp.cluster);
         let nanos = stamp.wall.nanos.min(NANOS_PER_SECOND.saturating_sub(1));
         self.clock = Timestamp { seconds: stamp.wall.seconds, nanos };
         self.wall = self.next_wall(self.clock);
+        // A lock that is granted from now on gets at least the index of this entry as its fencing token.
         if self.format >= TOKENS_FORMAT {
             self.locks.raise_tokens(stamp.index);
         }
@@ -65,13 +75,17 @@ impl State {
 
     /// Apply `OpenSession`, or a command of a node. No result is kept for these.
     fn apply_outside_session(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {
+        // A rewrite, which defragments a file, is the only such command with a body. It changes no inode, so it
+        // conflicts with no delegation.
         if let Command::Rewrite(rewrite) = command {
-            self.check_form(command, body_length)?;
+            self.check_body_and_format(command, body_length)?;
             return self.rewrite(entry, rewrite);
         }
         if body_length != 0 {
             return Err(Refusal::Invalid);
         }
+
+        // If delegations are in the way of the command, recall them, and refuse the command for now.
         self.recall_and_refuse(self.conflicts(command))?;
         match command {
             Command::Recall(blocked) => {
@@ -84,14 +98,16 @@ impl State {
             Command::Tick => Ok(Reply::Done),
             Command::Node(command) => self.apply_node_command(entry, command),
             Command::Snapshot(inner) if command.is_for_nodes() => {
-                self.check_form(command, body_length)?;
+                self.check_body_and_format(command, body_length)?;
                 self.apply_snapshot_command(entry, inner)
             }
+            // All other commands need a session.
             _ => Err(Refusal::SessionEnded),
         }
     }
 
     fn apply_in_session(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
+        // The kept results of a mount outlast the expiry of its session.
         if let Some(ended) = self.outages.ended.get(&request.session) {
             return self.outcome_after_end(ended, request);
         }
@@ -99,7 +115,7 @@ impl State {
 
         // The entries of a write-behind queue are executed once by their own numbers, and need no kept results.
         if let Command::Queued(queued) = &request.command {
-            self.check_form(&request.command, body_length)?;
+            self.check_body_and_format(&request.command, body_length)?;
             return self.apply_queued(entry, queued);
         }
 
@@ -116,13 +132,16 @@ impl State {
             return Err(Refusal::TooManyOutstanding);
         }
 
+        // If delegations are in the way of the command, recall them, and refuse the command without keeping the result.
         let command = &request.command;
         self.recall_and_refuse(self.conflicts(command))?;
-        let outcome = self.check_form(command, body_length).and_then(|()| self.execute(entry, command));
+        let outcome = self.check_body_and_format(command, body_length).and_then(|()| self.execute(entry, command));
 
-        // Two refusals may have a cause that a recall removes: space that a delegation has reserved in a quota, and a
-        // lock of an overdue mount. Then the request waits for the recall, and its result is not kept.
+        // A quota may have refused the command only because delegations have reserved space in it. Then these
+        // delegations are recalled, and the result is not kept either.
         self.recall_and_refuse(self.reserves_in_the_way(command, &outcome))?;
+        // The same holds for a refused lock, if the conflicting lock is that of an overdue mount: one that has been
+        // silent beyond the lifetime of its session. Such a session lives on only until a recall.
         if let (Command::Lock { ino, owner, range, mode, pid, .. }, Err(Refusal::LockConflict)) = (command, &outcome) {
             let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
             if let Some(blocked) = self.overdue_lock_holder(*ino, wanted) {
@@ -135,7 +154,7 @@ impl State {
     }
 
     /// Check that the body has the length that the command states, and that the format of the state has the command.
-    fn check_form(&self, command: &Command, body_length: u64) -> Result<(), Refusal> {
+    fn check_body_and_format(&self, command: &Command, body_length: u64) -> Result<(), Refusal> {
         let description = command.describe();
         if description.body_length != body_length || body_length > BODY_BYTES_MAX as u64 {
             return Err(Refusal::Invalid);
@@ -144,14 +163,15 @@ impl State {
     }
 
     /// Execute a command. If it succeeds, renew the deadlines of the temporary files that it has changed, and record
-    /// its event.
+    /// its event for `keelfs watch`.
     pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
+        // The inodes are looked up first, because the command may change the names by which they are found.
         let renewable = self.renewable_by(command);
         let reply = self.dispatch(entry, command)?;
         for ino in renewable {
             self.renew_if_changed(entry, ino);
         }
-        self.record_success(command, &reply);
+        self.record_implied_event(command, &reply);
         Ok(reply)
     }
 
@@ -182,7 +202,7 @@ impl State {
                 self.remove_directory(entry, *parent, name, *expected)
             }
             Command::Rename { from, to, mode, moved, replaced } => {
-                self.rename(entry, from, to, *mode, SeenInodes { moved: *moved, replaced: *replaced })
+                self.rename(entry, from, to, *mode, SeenInodes::from_command(*moved, *replaced))
             }
             Command::ExchangeEntries { directory, name, inner } => {
                 self.exchange_entries(entry, *directory, name, *inner)
@@ -226,7 +246,7 @@ impl State {
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
             Command::Restore(step) => self.restore(entry, step),
             Command::SetLifetime { ns } => self.set_lifetime(entry, *ns),
-            Command::Closed { inodes } => self.closed(inodes),
+            Command::Closed { inodes } => self.record_closed_files(inodes),
             Command::Stage { length } => self.stage(entry, *length),
             Command::Transaction(transaction) => self.transact(entry, transaction),
             Command::PutFile { parent, source: (source_name, source), name, expected, expiry, mode } => {
@@ -236,7 +256,9 @@ impl State {
             Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
             Command::RegisterMount(profile) => self.register_mount(entry, profile),
             Command::ReportPrograms { fenced, restarted } => self.report_programs(entry, fenced, restarted),
+            // A barrier matters only to the leader, and changes nothing in the state.
             Command::Barrier => Ok(Reply::Done),
+            // The snapshot commands that the leader proposes are only valid outside sessions.
             Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),
             Command::Snapshot(command) => self.apply_snapshot_command(entry, command),
             Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {

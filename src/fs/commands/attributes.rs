@@ -1,20 +1,22 @@
 //! `chmod`, `chown`, `truncate` and `utimensat`. They are one command, because the kernel sends them as one request.
 
-use super::contents::checked_end;
 use crate::state::inode::{Inode, MODE_BITS};
 use crate::state::{Entry, State};
 use crate::{AttributeChanges, EventKind, Ino, NANOS_PER_SECOND, Outcome, Refusal, TimeChange, Timestamp};
+use keelfs_base::limits::FILE_BYTES_MAX;
 
 impl State {
     pub(super) fn set_attributes(&mut self, entry: &Entry, ino: Ino, changes: &AttributeChanges) -> Outcome {
+        // All checks precede the first change, which is the truncation.
         self.inode(ino)?;
         changes.check_times()?;
         if let Some(size) = changes.size {
             self.file(ino)?;
-            checked_end(size, 0)?;
+            check_size(size)?;
             self.resize(entry, ino, size);
         }
-        if *changes != AttributeChanges::default() {
+        let changes_anything = *changes != AttributeChanges::default();
+        if changes_anything {
             self.update_metadata(entry, ino, |inode| apply_changes(inode, entry, changes));
         }
         if changes.sets_owner() {
@@ -24,10 +26,11 @@ impl State {
             self.apply_mode_to_acl(ino);
         }
 
-        // A truncation has recorded a `Write` event, which also stands for the times that come with it.
+        // Record the event for `keelfs watch`. A truncation has recorded a `Write` event already, so the times that are
+        // set together with a size need no further event.
         let sets_times = changes.size.is_none() && (changes.atime.is_some() || changes.mtime.is_some());
         if sets_times || changes.mode.is_some() || changes.sets_owner() {
-            self.record(EventKind::Attributes, ino);
+            self.record_event(EventKind::Attributes, ino);
         }
         self.attributes_reply(ino)
     }
@@ -37,7 +40,7 @@ impl AttributeChanges {
     /// Check that a file can get these attributes: the times are valid, and the size is not too large.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         self.check_times()?;
-        checked_end(self.size.unwrap_or(0), 0).map(drop)
+        self.size.map_or(Ok(()), check_size)
     }
 
     fn sets_owner(&self) -> bool {
@@ -45,13 +48,19 @@ impl AttributeChanges {
     }
 
     fn check_times(&self) -> Result<(), Refusal> {
-        if is_valid(self.atime) && is_valid(self.mtime) { Ok(()) } else { Err(Refusal::Invalid) }
+        if is_valid_time(self.atime) && is_valid_time(self.mtime) { Ok(()) } else { Err(Refusal::Invalid) }
     }
 }
 
-/// A change of the owner clears the setuid and setgid bits, even if made by root (as on Linux), unless the same command
-/// sets the mode.
+/// Fails if no file may be so large.
+fn check_size(size: u64) -> Result<(), Refusal> {
+    if size <= FILE_BYTES_MAX { Ok(()) } else { Err(Refusal::FileTooLarge) }
+}
+
+/// Set the mode, the owner and the times of an inode, as far as `changes` has them.
 fn apply_changes(inode: &mut Inode, entry: &Entry, changes: &AttributeChanges) {
+    // As on Linux, a change of the owner clears the setuid and setgid bits, even if root makes it. This comes first, so
+    // that a mode in the same command can set the bits again.
     if changes.sets_owner() && !inode.is_directory() {
         inode.drop_privileges(entry.credentials);
     }
@@ -70,6 +79,6 @@ fn new_time(time: Timestamp, change: Option<TimeChange>, entry: &Entry) -> Times
     }
 }
 
-fn is_valid(change: Option<TimeChange>) -> bool {
+fn is_valid_time(change: Option<TimeChange>) -> bool {
     !matches!(change, Some(TimeChange::To(time)) if time.nanos >= NANOS_PER_SECOND)
 }

@@ -31,9 +31,8 @@ pub(crate) struct PutTarget<'a> {
 }
 
 impl State {
-    /// Replace by inode. An expected version of 0 is always refused, because the file exists. A file without a name is
-    /// refused as well: another writer that expected the same version may have replaced it by a conditional rename, and
-    /// only one may succeed.
+    /// Replace the content of the file `ino` by the body of the entry, if the file has the version `expected`. An
+    /// expected version of 0 is always refused, because the file exists.
     pub(crate) fn replace(
         &mut self,
         entry: &Entry,
@@ -48,7 +47,8 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// As [`State::replace`], for a content of any size, which has arrived before as [pieces](super::transaction).
+    /// As [`State::replace`], for a content that is too large for one entry. The client has uploaded the content before
+    /// as [pieces](super::transaction): files without a name that only its session holds.
     pub(super) fn replace_staged(
         &mut self,
         entry: &Entry,
@@ -61,19 +61,25 @@ impl State {
         self.check_replace(ino, expected, self.length_of_pieces(pieces))?;
         self.replace_with_pieces(entry, ino, pieces);
         self.change_deadline(entry, ino, expiry);
+        // Releasing a piece deletes it. Its data stays, because the file now refers to the same bodies.
         for piece in pieces {
             self.release_hold(entry.session, *piece);
         }
         self.attributes_reply(ino)
     }
 
+    /// Check that the file has the expected version, and that quotas allow a content of `length` bytes.
     fn check_replace(&self, ino: Ino, expected: LogIndex, length: u64) -> Result<(), Refusal> {
         let file = self.file(ino)?;
-        check_version(self.linked_inode(ino)?, Expected::Version(expected))?;
-        self.check_data(ino, length, file.allocated())
+        // A file without a name is refused. Another writer that expected the same version may have renamed a new file
+        // over this one (`user.keelfs.replace-if`), and only one of the two writers may succeed.
+        let named_file = self.linked_inode(ino)?;
+        check_version(named_file, Expected::Version(expected))?;
+        self.check_quotas_for_data(ino, length, file.allocated())
     }
 
-    /// Replace by name. Creates the file if it does not exist and the expected version allows that.
+    /// Replace the content of the file at a name by the body of the entry. Creates the file if it does not exist and
+    /// the expected version allows that.
     pub(crate) fn put(&mut self, entry: &Entry, target: PutTarget, length: u32) -> Outcome {
         let ino = self.file_to_put(entry, target, length.into())?;
         self.replace_content(entry, ino, length);
@@ -81,10 +87,11 @@ impl State {
     }
 
     /// As [`State::put`], for a content of any size. The client has written the content to the file `source`, which has
-    /// the name `source_name` in the target's directory, and is removed.
+    /// the name `source_name` in the target's directory. This command removes that name.
     pub(super) fn put_file(&mut self, entry: &Entry, target: PutTarget, source_name: &Name, source: Ino) -> Outcome {
+        // A check may still fail after the first change, so the changes go to a clone.
         let mut after = self.clone();
-        // The source is removed first, so that quotas count the content once. `self` still has its extents.
+        // The source is removed first, so that quotas count the content once. `self` still has the source's extents.
         after.unlink(entry, target.parent, source_name, Some(source))?;
         let content = self.file(source)?;
         let ino = after.file_to_put(entry, target, content.allocated())?;
@@ -109,20 +116,20 @@ impl State {
             (Some(dentry), _) => {
                 let file = self.file(dentry.ino)?;
                 check_version(file, expected)?;
-                self.check_data(dentry.ino, length, file.allocated())?;
+                self.check_quotas_for_data(dentry.ino, length, file.allocated())?;
 
                 let was_temporary = file.expires_inside();
                 self.change_deadline(entry, dentry.ino, expiry);
-                // A put that names no expiry must not make a temporary file permanent. So the file gets the deadline
-                // that a new file would get.
+                // A put without an expiry has just cleared the deadline. That must not make a file in a folder for
+                // temporary files permanent. So such a file gets the deadline that a new file there would get.
                 if was_temporary {
-                    self.expire_with_folder(entry, parent, dentry.ino);
+                    self.inherit_folder_deadline(entry, parent, dentry.ino);
                 }
                 Ok(dentry.ino)
             }
             (None, Expected::Version(version)) if version != LogIndex(0) => Err(Refusal::NoSuchName),
             (None, _) => {
-                self.check_new_name(parent, Total::file(length))?;
+                self.check_quotas_for_name(parent, Total::file(length))?;
                 let requested = RequestedMode { mode, umask: 0 };
                 let ino = self.create(entry, parent, &directory, name, InodeKind::EMPTY_FILE, requested);
                 self.set_first_deadline(entry, ino, expiry);

@@ -27,7 +27,7 @@ impl State {
     pub(crate) fn write(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
         self.file(ino)?;
         let end = checked_end(offset, u64::from(length))?;
-        self.check_range(ino, offset..end, length.into())?;
+        self.check_quotas_for_range(ino, offset..end, length.into())?;
         self.put_data(entry, ino, offset, length);
         self.attributes_reply(ino)
     }
@@ -37,6 +37,7 @@ impl State {
         if length == 0 {
             return;
         }
+        // The queued changes of write-behind share one body, so the data need not begin at the start of the body.
         let extent = Extent { length, index: entry.index, offset: entry.body_offset };
         let end = extent.end(offset);
         self.update_content(entry, ino, |state, size| {
@@ -77,52 +78,57 @@ impl State {
             state.punch_hole(ino, size, u64::MAX);
             size
         });
+        // `update_content` has given the file a new version, and has put that version into the event for watchers. If
+        // the content is the same as before, both get the old version back.
         if before.size() == size {
             self.update_inode(ino, |inode| inode.version = before.version);
             self.update_recorded_versions();
         }
     }
 
-    /// Change the extents of a file, and then update its inode: size, covered bytes, times, version, privileges.
-    /// `change` gets the old size and returns the new one.
+    /// Change the extents of a file by calling `change`, which gets the old size of the file and returns the new one.
+    /// Then do all that follows from a change of the content: update the size, the count of allocated bytes, the times
+    /// and the version; drop the file's privileges; and record an event for `keelfs watch`.
     pub(super) fn update_content(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut State, u64) -> u64) {
         let Some(old_size) = self.inodes.get(&ino).map(|inode| inode.size()) else { return };
-        // Only this file changes, so its covered bytes change by as much as those of the whole tree.
-        let covered_before = self.derived.allocated;
+        // The state counts the bytes of all extents of the tree. `change` changes only this file, so the file's own
+        // count changes by as much as that of the tree.
+        let tree_bytes_before = self.derived.allocated;
         let new_size = change(self, old_size);
-        let covered_after = self.derived.allocated;
+        let tree_bytes_after = self.derived.allocated;
 
         self.update_inode(ino, |inode| {
             if let InodeKind::File { size, allocated } = &mut inode.kind {
                 *size = new_size;
-                *allocated = allocated.saturating_add(covered_after).saturating_sub(covered_before);
+                *allocated = allocated.saturating_add(tree_bytes_after).saturating_sub(tree_bytes_before);
             }
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
-        // A correction belongs to data that was defragmented, and a file without data has none.
+        // Defragmentation leaves a *correction*, which makes up for its changes in the hash of the file's extents. A
+        // file without data has no defragmented extents any more, so its correction goes too.
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }
         self.drop_capabilities(ino);
-        self.record(EventKind::Write, ino);
+        self.record_event(EventKind::Write, ino);
     }
 
-    /// The effect of an `fallocate` that only reserves space: no space is reserved, but privileges are dropped as by a
-    /// write.
-    pub(super) fn prepare_write(&mut self, entry: &Entry, ino: Ino) {
+    /// Drop the privileges of a file as a write does (setuid, setgid and file capabilities), but leave its content
+    /// alone. This is the whole effect of an `fallocate` that only reserves space, because keelfs reserves none.
+    pub(super) fn drop_privileges_as_by_write(&mut self, entry: &Entry, ino: Ino) {
         self.update_metadata(entry, ino, |inode| drop_privileges(inode, entry));
         self.drop_capabilities(ino);
     }
 
     /// Check that quotas permit `length` bytes of data in a range of a file, in place of the data that is there.
-    pub(super) fn check_range(&self, ino: Ino, range: Range<u64>, length: u64) -> Result<(), Refusal> {
+    pub(super) fn check_quotas_for_range(&self, ino: Ino, range: Range<u64>, length: u64) -> Result<(), Refusal> {
         if !self.has_quotas() {
             return Ok(());
         }
         let parts = self.clipped_extents(ino, range.start, range.end);
         let covered = parts.fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
-        self.check_data(ino, length, covered)
+        self.check_quotas_for_data(ino, length, covered)
     }
 
     // --- extents

@@ -1,11 +1,17 @@
 //! Courtesy: the session of a silent mount lives on while nobody needs what the session holds.
 //!
 //! A mount that is silent beyond the lifetime of its session is *overdue*. If the session ended, the mount's programs
-//! would lose their locks and their queued changes. So the leader does not end the session at once. For example, a
-//! machine is cut off for a minute while a program there holds a lock. If no other client asks for the lock, the
-//! program just continues. If another client asks, the courtesy is withdrawn, and the session ends.
+//! would lose their locks, and the changes that write-behind has queued. So the leader does not end the session at
+//! once, but extends it for a limited time: that is the *courtesy*. For example, a machine is cut off for a minute
+//! while a program there holds a lock. If no other client asks for the lock, the program just continues. If another
+//! client asks, the courtesy is withdrawn, and the session ends. So a client that needs something from an overdue mount
+//! waits no longer than it would without courtesy.
 //!
-//! A client that needs something from an overdue mount waits no longer than it would without courtesy.
+//! A mount *registers* its session, because the sessions of other clients get no courtesy. The state then records
+//! whether the courtesy is granted or withdrawn (`outages.courtesies`).
+//!
+//! Courtesy also lets an idle cluster write fewer log entries: a mount that holds nothing need not renew its session in
+//! time ([`State::may_idle`]).
 
 use crate::interface::types::IDLE_FORMAT;
 use crate::state::outages::Courtesy;
@@ -17,15 +23,18 @@ use crate::{
 use keelfs_base::limits::MOUNT_PROFILE_BYTES_MAX;
 
 impl State {
-    /// Whether this is the session of a mount, and nobody waits for its inodes, its locks or its ephemeral files.
+    /// Whether the leader should let this session live on while it is overdue: it is the session of a mount, and no
+    /// other client needs its delegation, its locks or its ephemeral files.
     pub fn deserves_courtesy(&self, session: SessionId) -> bool {
-        // Mounts of earlier releases do not register, but get courtesy while they have a delegation.
+        // A session with a delegation need not have registered, which mounts of earlier releases never do. It keeps its
+        // courtesy until another client waits for the delegation.
         let is_granted = match self.delegations.active.get(&session) {
             Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
             None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
         };
         let has_other_waiters = |ino| self.locks.waiting(ino).any(|waiter| waiter.session != session);
-        // Other clients may watch an ephemeral file without any request: the file tells them that its client runs.
+        // An ephemeral file tells other clients that its owner runs, and they may watch the file without any request.
+        // So the file always counts as needed: it must disappear in time.
         let has_ephemerals = || self.derived.ephemerals_of(session).next().is_some();
         is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && !has_ephemerals()
     }
@@ -35,9 +44,10 @@ impl State {
         self.format >= IDLE_FORMAT
     }
 
-    /// Whether this is the session of a mount that holds nothing: no delegation, lock, orphan or fenced program. Such a
-    /// mount may rely on courtesy, and renew its session seldom.
+    /// Whether a mount may rely on courtesy, and renew this session seldom. The session must hold nothing: no
+    /// delegation, lock or orphan, and no record of a fenced program.
     pub fn may_idle(&self, session: SessionId) -> bool {
+        // An incident is the record of a program that a mount has either restarted or fenced.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         self.allows_idling()
             && self.deserves_courtesy(session)
@@ -58,6 +68,7 @@ impl State {
         self.sessions.get(&id).is_some_and(|session| self.deadline_of(id, session) <= self.cluster)
     }
 
+    /// Mark the session of this entry as that of a mount, grant it courtesy, and keep the mount's release and options.
     pub(super) fn register_mount(&mut self, entry: &Entry, profile: &MountProfile) -> Outcome {
         if profile.release.len().saturating_add(profile.options.len()) > MOUNT_PROFILE_BYTES_MAX {
             return Err(Refusal::Invalid);
@@ -86,9 +97,11 @@ impl State {
         self.outages.courtesies.get(&session).copied().filter(|_| self.is_overdue(session))
     }
 
-    /// What to recall if a lock of an overdue mount conflicts with the lock `wanted`: the mount's delegation, or else
-    /// its courtesy. Without a recall, a request that does not wait for the lock would leave no trace in the state, and
-    /// the leader would never learn that the lock is needed.
+    /// If the lock `wanted` conflicts with a lock of an overdue mount, returns what the caller must *recall*, that is,
+    /// mark as needed by another client: the mount's delegation if it has one, and otherwise its courtesy.
+    ///
+    /// A request that only tries a lock, without waiting for it, leaves no trace in the state. Without the recall, the
+    /// leader would never learn that the lock is needed, and would not end the session.
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
         let Ok(Some(LockHolder { session: holder, .. })) = self.locks.test(ino, wanted) else { return None };
         if self.format < COURTESY_FORMAT || holder == wanted.session || !self.is_overdue(holder) {
@@ -96,7 +109,8 @@ impl State {
         }
 
         let cause = Cause::Inode(ino);
-        // A courtesy is identified like a delegation, by an entry: the one that has opened the session.
+        // `Blocked` identifies a delegation by a log index. For a courtesy, that field has the id of the session, which
+        // is the index of the entry that has opened the session.
         let courtesy = self.courtesy_in_use(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
         self.delegations.blocked(holder, cause).or(courtesy)
     }

@@ -1,10 +1,17 @@
 //! Drafts: the files with which `keelfs update --rename` replaces others.
 //!
-//! The client writes a file without a name, then copies the attributes of the old file, sets `replace-if`, links the
-//! file under a [reserved name](Name::is_draft), and renames it. These are ordinary calls, so the kernel checks the
-//! permissions and tells its watchers. But between two calls, the client's machine may fail, or another client may
-//! change the old file. So the state machine adds two rules: a draft disappears with its session, and its rename is
-//! refused if the draft lacks something that the old file has.
+//! The client replaces a file in five steps:
+//!
+//! 1. It writes the new content to a file without a name, the *draft*.
+//! 2. It copies the attributes of the old file to the draft.
+//! 3. It sets `user.keelfs.replace-if` on the draft, so that a rename succeeds only while the old file has its version.
+//! 4. It links the draft under a [reserved name](Name::is_draft).
+//! 5. It renames the draft over the old file.
+//!
+//! These are ordinary system calls, so the kernel checks the permissions and notifies programs that watch the file. But
+//! between two calls, the client's machine may fail, or another client may change the old file. So the state machine
+//! adds two rules: a draft disappears with its session, and its rename is refused if the draft lacks attributes that
+//! the old file has.
 
 use crate::state::inode::Inode;
 use crate::state::{Entry, State};
@@ -23,7 +30,7 @@ impl Name {
 }
 
 impl State {
-    /// Whether this inode is a draft if it has this name.
+    /// Whether `inode`, under the name `name`, is a draft: the name is reserved, and the inode has `replace-if`.
     pub(super) fn is_draft(&self, name: &Name, inode: &Inode) -> bool {
         self.format >= DRAFTS_FORMAT && inode.replace_if().is_some() && name.is_draft()
     }
@@ -36,19 +43,20 @@ impl State {
         }
     }
 
-    /// Make a draft an ordinary file, just before its rename. Fails if the draft lacks something that the replaced file
-    /// has.
+    /// Make the draft `ino` an ordinary file, just before its rename. `replaced` is the old file, if there is one.
+    /// Fails if the draft may lack attributes of the old file.
     pub(super) fn end_draft(&mut self, ino: Ino, replaced: Option<Ino>) -> Result<(), Refusal> {
         if let Some(replaced) = replaced {
             let draft = self.inode(ino)?;
             let old = self.inode(replaced)?;
-            // The attributes were copied after the last write to the draft. A later `chmod`, link or expiry of the old
-            // file may be missing from the draft.
+            // `old.change` is the index of the old file's last change of any kind, and `draft.version` is that of the
+            // last write to the draft. The client has copied the attributes after that write. So if the old file was
+            // changed later, as by a `chmod`, a link or a new expiry, the draft may lack that change.
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }
             // The client may have been unable to copy everything: only root sees the attributes `trusted.*`, and a user
-            // namespace shows all unmapped ids alike.
+            // namespace shows all unmapped ids alike. `xattr_bytes` is the total length of the extended attributes.
             if old.xattr_bytes > draft.xattr_bytes || (old.uid, old.gid) != (draft.uid, draft.gid) {
                 return Err(Refusal::NotPermitted);
             }
@@ -63,7 +71,8 @@ impl State {
     }
 }
 
-/// Whether the deadline of the draft has the form of the old file's, and precedes that deadline by less than a second.
+/// Whether the deadline of the draft precedes that of the old file by less than a second, and is of the same kind:
+/// either both deadlines come from a folder for temporary files, or neither does.
 fn has_rounded_deadline(draft: &Inode, old: &Inode) -> bool {
     let (Some(copied), Some(exact)) = (draft.deadline(), old.deadline()) else { return false };
     let lost_ns = exact.0.checked_sub(copied.0);

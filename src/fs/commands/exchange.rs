@@ -11,8 +11,12 @@
 //! after    outer: new1, name → inner          inner: old1, old2
 //! ```
 //!
-//! Cost: one log entry moves every name in the two directories, so the number of names is limited. What is below those
-//! names does not matter.
+//! The two directories also exchange their attributes, such as mode, owner and extended attributes.
+//!
+//! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth.
+//!
+//! Cost: one log entry moves every name in the two directories, so the number of names is limited. The trees below
+//! those names move along without any work.
 
 use super::quotas::TotalChange;
 use crate::state::inode::Inode;
@@ -35,10 +39,11 @@ impl State {
 
     /// Make the exchange, after the caller has checked it.
     pub(super) fn swap_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) {
-        let beside = self.total_beside(outer, inner);
+        let old_tree_total = self.total_beside(outer, inner);
         let was_folder = self.is_folder(outer);
 
         self.without_totals(|state| {
+            // `inner` must not move into itself, so its name is removed first, and added again at the end.
             state.remove_name(entry, outer, name);
             let from_outer = state.take_entries(outer);
             let from_inner = state.take_entries(inner);
@@ -53,14 +58,18 @@ impl State {
             state.add_name(entry, outer, name, inner);
         });
 
-        // Everything is still below `outer`, so only the total of `inner` changes.
+        // The totals were not updated above. Everything is still below `outer`, so only the total of `inner` changes.
+        // The totals exist only while there are quotas.
         if let Some(totals) = &mut self.derived.totals {
-            totals.set(inner, beside);
+            totals.set(inner, old_tree_total);
         }
+        // With its old attributes, `outer` may have lost the `default-ttl` that made it a folder for temporary files.
+        // Then the deadlines that came from that folder end.
         if was_folder && !self.is_folder(outer) {
             self.end_folder_deadlines_below(entry, outer);
         }
-        self.record(EventKind::Rescan, outer);
+        // Watchers get no event for each name, but are told to read `outer` again.
+        self.record_event(EventKind::Rescan, outer);
     }
 
     /// The total of `outer` without `inner` and what is below `inner`.
@@ -68,7 +77,8 @@ impl State {
         self.derived.total(outer).minus(self.weight(inner))
     }
 
-    /// What an exchange may touch: each name in one of the directories may appear in the other one.
+    /// The inodes and names about which an exchange may outdate cached answers: both directories, and each name of
+    /// either directory in both of them.
     pub(crate) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
         let entries = self.entries_of(outer).chain(self.entries_of(inner));
         let names = entries.flat_map(move |(name, _)| [Object::Name(outer, name.clone()), Object::Name(inner, name)]);
@@ -77,16 +87,17 @@ impl State {
 
     /// Check that `inner` is the directory at `name` in `outer`. Also check that `inner` has no entry of that name,
     /// which could not move to `outer`.
-    pub(super) fn check_hidden(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {
+    pub(super) fn check_inner_directory(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {
         self.linked_directory(outer)?;
         self.lookup_expected(outer, name, Some(inner))?;
         self.directory(inner)?;
         if self.dentry(inner, name).is_some() { Err(Refusal::NameTaken) } else { Ok(()) }
     }
 
-    /// Check everything but quotas. `bytes_max` limits the total size of the names in both directories.
+    /// Check everything but quotas. `bytes_max` limits the total size of the names in both directories, where each name
+    /// counts [`EXCHANGED_NAME_BYTES`] more than its length.
     pub(super) fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino, bytes_max: usize) -> Result<(), Refusal> {
-        self.check_hidden(outer, name, inner)?;
+        self.check_inner_directory(outer, name, inner)?;
         let mut bytes_left = bytes_max;
         for (moved_name, _) in self.entries_of(outer).chain(self.entries_of(inner)) {
             let bytes = moved_name.as_bytes().len().saturating_add(EXCHANGED_NAME_BYTES);
@@ -97,16 +108,18 @@ impl State {
 
     /// Check the quotas. Everything stays below `outer`, so only a quota of `inner` can be exceeded.
     fn check_exchanged_totals(&self, outer: Ino, inner: Ino) -> Result<(), Refusal> {
-        let inside = self.derived.total(inner);
-        let beside = self.total_beside(outer, inner);
+        let new_tree = self.derived.total(inner);
+        let old_tree = self.total_beside(outer, inner);
+        // A change counts for its directory and for all above it, so these two cancel out from `outer` upwards.
         self.check_quotas(&[
-            TotalChange { directory: inner, added: beside, removed: inside },
-            TotalChange { directory: outer, added: inside, removed: beside },
+            TotalChange { directory: inner, added: old_tree, removed: new_tree },
+            TotalChange { directory: outer, added: new_tree, removed: old_tree },
         ])
     }
 
     /// The entries of a directory, in the order of a listing.
     pub(crate) fn entries_of(&self, directory: Ino) -> impl Iterator<Item = (Name, Dentry)> + '_ {
+        // The index `cookies` has the names by directory and by position in the listing.
         let names = self.derived.cookies.range((directory, 0)..=(directory, u64::MAX)).map(|(_, name)| name.clone());
         names.filter_map(move |name| Some((name.clone(), self.dentry(directory, &name)?)))
     }
@@ -137,14 +150,14 @@ impl State {
     fn exchange_attributes(&mut self, entry: &Entry, outer: Ino, inner: Ino) {
         let Some(old_outer) = self.inodes.get(&outer).cloned() else { return };
         let Some(old_inner) = self.inodes.get(&inner).cloned() else { return };
-        self.put_inode(outer, with_content_of(entry, &old_outer, &old_inner));
-        self.put_inode(inner, with_content_of(entry, &old_inner, &old_outer));
+        self.put_inode(outer, with_attributes_of(entry, &old_outer, &old_inner));
+        self.put_inode(inner, with_attributes_of(entry, &old_inner, &old_outer));
     }
 }
 
-/// The directory `own` with the attributes of `other`. Its own deadline and session stay, because the root must neither
-/// expire nor be ephemeral.
-fn with_content_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
+/// The directory `own` with the attributes of `other`. The directory keeps its birth time and its creator. It also
+/// keeps its `rare` fields, which say whether it expires or is ephemeral: `own` may be the root, which must be neither.
+fn with_attributes_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
     let mut inode = Inode {
         btime: own.btime,
         ctime: entry.next_ctime(own.ctime),
@@ -154,6 +167,7 @@ fn with_content_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
         rare: own.rare.clone(),
         ..other.clone()
     };
+    // Everything below the directory has a new path, so the next incremental backup must save all of it.
     inode.mark_moved(entry.index);
     inode
 }

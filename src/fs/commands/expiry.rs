@@ -1,7 +1,7 @@
 //! Removing a file at its deadline, or, if the file is ephemeral, at the end of its session.
 //!
 //! `SetExpiry` stores a deadline in the inode. When the deadline has passed, the leader proposes `Expire`
-//! (`node/expiry.rs`), and [`State::expire`] checks again. For example, the leader proposes the expiry of a file whose
+//! (`node/expiry`), and [`State::expire`] checks again. For example, the leader proposes the expiry of a file whose
 //! deadline was 130 s, but a renewal enters the log first. `Expire` then finds another deadline, and does nothing.
 //!
 //! Invariants:
@@ -9,11 +9,13 @@
 //! * A file expires at a log entry, not at an instant, because all replicas must agree when it last existed. Only the
 //!   cluster time in that entry decides, and no clock. So a file outlives its deadline until that entry is committed.
 //! * The deadline belongs to the inode. All names are removed together, and a file that is open becomes an orphan.
-//! * A directory does not expire until it is empty, and a temporary file does not expire until it is unlocked.
+//! * A directory does not expire until it is empty. A *temporary file*, whose deadline comes from a folder for
+//!   temporary files, does not expire until it is unlocked.
 //!
-//! Decision: a date (`user.keelfs.expires`) is converted to cluster time once, by the leader's clock as the entry
-//! carries it, and is converted back by the same clock. The time that files get as their mtime is unsuitable: after a
-//! leader whose clock was ahead, that time may stay ahead under correct leaders, so a file could expire early.
+//! Decision: a date (`user.keelfs.expires`) is converted to cluster time once, by the leader's wall clock as the entry
+//! carries it (`entry.clock`). It is converted back by that clock too. The state has a second wall time, which files
+//! get as their mtime, and which is adjusted so that it rises. That time is unsuitable: after a leader whose clock was
+//! ahead, it may stay ahead under correct leaders, so a file could expire early.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
@@ -24,30 +26,33 @@ use keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 impl State {
-    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name: the renewal of a file that has
-    /// just expired must not succeed.
+    /// Set or clear a deadline, for `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name:
+    /// the renewal of a file that has just expired must not succeed.
     pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
         self.linked_inode(ino)?;
         self.set_nameless_expiry(entry, ino, expiry)
     }
 
-    /// As [`State::set_expiry`], but the inode may be without a name.
+    /// As [`State::set_expiry`], but the inode may be without a name, as a new file of `O_TMPFILE` is.
     pub(super) fn set_nameless_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
             return Err(Refusal::NotPermitted);
         }
         self.change_deadline(entry, ino, expiry);
+        // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
 
-    /// Change the deadline. The caller updates the change index of the inode.
+    /// Change the deadline. The caller updates the ctime and the index of the inode's last change.
     pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
         let deadline = match expiry {
             ExpiryChange::Keep => return,
             ExpiryChange::After { ns } => ExpirySetting::Plain(entry.deadline_after(ns)),
             ExpiryChange::At { unix_seconds } => ExpirySetting::Plain(deadline_at(entry, unix_seconds)),
+            // A restore sets the saved deadline of a temporary file. That deadline holds only inside a folder for
+            // temporary files, so an inode that is elsewhere gets none.
             ExpiryChange::InsideAt { unix_seconds } if self.is_in_one_folder(ino) => {
                 ExpirySetting::Inside(deadline_at(entry, unix_seconds))
             }
@@ -63,8 +68,8 @@ impl State {
         }
     }
 
-    /// `user.keelfs.ephemeral`. An inode without a name cannot become ephemeral, for the same reason as in
-    /// `set_expiry`.
+    /// Make an inode ephemeral, or permanent again, for `user.keelfs.ephemeral`. An inode without a name cannot become
+    /// ephemeral: the call must not succeed for a file that has just been removed.
     pub(super) fn set_ephemeral(&mut self, entry: &Entry, ino: Ino, ephemeral: bool) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
@@ -83,12 +88,15 @@ impl State {
     /// or has not passed, if the inode is a directory with entries, or if it waits for an unlock.
     pub(crate) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
         let Some(inode) = self.inodes.get(&ino) else { return Ok(Reply::Done) };
+        // There is no effective deadline while the inode has no name, or is a directory with entries.
         let is_due = inode.effective_deadline() == Some(deadline) && deadline <= entry.now;
-        if (is_due || bugs::is_enabled(Bug::ExpiryWithoutRecheck)) && !self.waits_for_unlock(ino) {
+        // A deliberate bug, which the simulation must find: a file expires although its deadline was renewed.
+        let skips_check = bugs::is_enabled(Bug::ExpiryWithoutRecheck);
+        if (is_due || skips_check) && !self.waits_for_unlock(ino) {
             let setting = inode.rare.get().deadline;
             self.remove_all_names(entry, ino);
-            // Removing the last name has ended a deadline that came from a folder for temporary files. That deadline is
-            // put back, because `check_lockable` recognizes an expired temporary file by it.
+            // A temporary file loses its deadline with its last name. The deadline is put back, so that
+            // `check_lockable` can tell the orphan of an expired temporary file, and refuse new locks on it.
             self.put_deadline(ino, setting);
         }
         Ok(Reply::Done)
@@ -98,11 +106,11 @@ impl State {
     /// instead, and are removed later, by one log entry each:
     ///
     /// * A directory that still has entries. It expires once it is empty.
-    /// * The inodes beyond [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names. The cost of a removed name grows with the number of
-    ///   sessions, and no entry may block the replicas for long.
+    /// * All remaining inodes, once [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names are exceeded. Each session becomes a holder
+    ///   of each new orphan, so a removal can be slow, and no entry may block the replicas for long.
     pub(super) fn end_ephemerals(&mut self, entry: &Entry, session: SessionId) {
-        // Files come first, and newer inodes before older ones, because the entries of a directory are mostly newer
-        // than the directory.
+        // A directory can be removed only after its entries. So files come first, and newer inodes before older ones,
+        // because the entries of a directory are mostly newer than the directory.
         let mut inodes: Vec<_> = self.derived.ephemerals_of(session).collect();
         inodes.sort_by_key(|ino| (self.is_directory(*ino), std::cmp::Reverse(*ino)));
 

@@ -1,10 +1,17 @@
 //! Which inodes a session may borrow for write-behind.
 //!
-//! A mount reports success to its programs before the cluster has their changes, so no queued change may fail. For
-//! example, a mount has borrowed a file and has queued a write. Nothing may then delete the file, or use up the quota
-//! above it. So two things hold:
+//! A mount with write-behind changes borrowed inodes in its own copy of them, the *shadow*, and queues the changes. A
+//! *grant* is the log entry by which the mount asks for inodes. The state lends those that it can, and so adds them to
+//! the mount's delegation. The mount is their *holder*.
 //!
-//! * Only the holder changes a borrowed inode. Other commands first [recall](super::recalls) the delegation.
+//! The mount reports success to its programs before the cluster has their changes, so no queued change may fail. For
+//! example, a mount has borrowed a file and has queued a write. Nothing may then delete the file, or use up the quota
+//! above it. So three things hold:
+//!
+//! * Only the holder changes a borrowed inode. Any other command first [recalls](super::recalls) the delegation: the
+//!   holder must send its queue, and return the inodes.
+//! * A delegation has a *share* in each borrowed inode (`Share::Held`), and in each directory above one
+//!   (`Share::Above`). By these shares, a command that renames such a directory finds the delegation to recall.
 //! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use. The reserve is
 //!   twice what a queue can hold. When the usage of the quota reaches into the reserve, the delegation is recalled.
 //!
@@ -25,14 +32,15 @@ use std::collections::BTreeSet;
 pub(crate) const NAMES_MAX: u32 = 16;
 /// A file with holes is granted only if it has fewer extents than this.
 const EXTENTS_MAX: usize = 4096;
-/// The most extended attributes, extents and locks in one grant, in bytes. The response contains them.
+/// The response to a grant carries the extended attributes, extents and locks of the lent inodes. This is the most
+/// bytes that they may take.
 const GRANT_BYTES_MAX: usize = 512 << 10;
 /// What one extent or lock counts towards [`GRANT_BYTES_MAX`].
 const ITEM_BYTES: usize = 64;
 /// The most quotas in which one delegation has a reserve.
 const QUOTAS_MAX: usize = 64;
-/// How many numbers for new inodes a session gets at once.
-const NUMBERS: u64 = 4096;
+/// How many inode numbers a session gets at once, for the inodes that it creates in its shadow.
+const INODE_NUMBERS_AT_ONCE: u64 = 4096;
 /// What one delegation reserves in one quota.
 const RESERVE: Total = Total { files: 2 * QUEUE_CHANGES_MAX as u64, bytes: 2 * QUEUE_BYTES_MAX as u64 };
 
@@ -44,7 +52,8 @@ impl State {
         let mut bytes_left = GRANT_BYTES_MAX;
         let awaited = self.awaited_listings();
         for ino in grant.inodes.iter().take(QUEUED_ITEMS_MAX) {
-            if self.listings_with(*ino).any(|directory| awaited.contains(&directory)) {
+            let would_delay_listing = self.listings_with(*ino).any(|directory| awaited.contains(&directory));
+            if would_delay_listing {
                 continue;
             }
             let Some(bytes) = self.bytes_to_lend(entry.session, *ino) else { continue };
@@ -54,18 +63,22 @@ impl State {
             }
         }
 
+        // A new delegation that has got no inode does not begin.
         if delegation.shares == 0 {
             return;
         }
         self.put_delegation(entry.session, Some(delegation));
         if queue.numbers.is_empty() {
-            queue.numbers = self.next_ino..self.next_ino.saturating_add(NUMBERS);
+            queue.numbers = self.next_ino..self.next_ino.saturating_add(INODE_NUMBERS_AT_ONCE);
             self.next_ino = queue.numbers.end;
         }
     }
 
-    /// The directories that somebody may be waiting to list. A listing needs a directory and all its entries at once,
-    /// so none of these inodes is lent again until the last holder has returned its delegation.
+    /// The directories that another client may be waiting to list: those whose listings need an inode for which a
+    /// delegation is recalled.
+    ///
+    /// A listing must wait until neither the directory nor any of its entries is borrowed. If these inodes were lent
+    /// again while it waits for the last holder, busy holders could starve the listing.
     fn awaited_listings(&self) -> BTreeSet<Ino> {
         let mut directories = BTreeSet::new();
         if self.format < COURTESY_FORMAT {
@@ -91,14 +104,19 @@ impl State {
         if let Some(delegation) = self.delegations.active.get(&entry.session) {
             return delegation.recalled.is_none().then(|| delegation.clone());
         }
-        let may_begin = format >= self.format
+        // The shadow must apply the same rules as the cluster.
+        let client_knows_format = format >= self.format;
+        // A session that has chosen its own lifetime is that of a `keelfs lock`.
+        let is_lock_session = self.lifetimes.contains(&entry.session);
+        let may_begin = client_knows_format
+            && !is_lock_session
             && DELEGATION_LIFETIMES_NS.contains(&lifetime_ns)
             && self.delegations.active.len() < DELEGATIONS_MAX
-            && !self.delegations.is_view_waiting()
-            && !self.lifetimes.contains(&entry.session);
+            && !self.delegations.is_view_waiting();
         may_begin.then_some(Delegation {
             id: entry.index,
-            // A client with a scoped certificate may not keep other clients waiting for longer than the default.
+            // Other clients may have to wait for a silent holder for this lifetime. `within` is set if the client has a
+            // scoped certificate, and such a client may not choose more than the default.
             lifetime_ns: if within.is_some() { lifetime_ns.min(DELEGATION_LIFETIME_NS) } else { lifetime_ns },
             within,
             shares: 0,
@@ -115,7 +133,7 @@ impl State {
         let extents = if has_holes {
             self.extents_of(ino).take(EXTENTS_MAX).count()
         } else {
-            // Such a file is sent as a few large ranges instead of its extents. One range is counted for each 2 GiB.
+            // A file without holes is sent as a few large ranges instead of its extents. One is counted for each 2 GiB.
             (inode.size() >> 31) as usize
         };
         if extents >= EXTENTS_MAX || !self.is_free_to_lend(session, ino, inode) {
@@ -133,21 +151,23 @@ impl State {
         }
         let has_foreign_lock = self.locks.held(ino).any(|lock| lock.session != session);
         let has_waiters = self.locks.waiting(ino).next().is_some();
+        // `holds` has the sessions that may have an orphan open.
         let is_foreign_orphan = !inode.is_linked() && !self.holds.contains(&(session, ino));
         if has_foreign_lock || has_waiters || is_foreign_orphan {
             return false;
         }
         let has_many_names = !inode.is_directory() && inode.nlink > NAMES_MAX;
-        // The shadow knows no versions, so it could not check the precondition of a rename.
+        // With `user.keelfs.replace-if`, a rename depends on a version, and the shadow does not know the true versions.
         let has_precondition = inode.replace_if().is_some();
         !has_many_names && !has_precondition && !self.changes_with_a_session(ino, inode)
     }
 
     /// Whether the end of some session would change the inode, because the inode or one of its entries is ephemeral.
-    /// Such an inode is not lent, because the end of a session cannot wait for a recall.
+    /// Such an inode is not lent, because the end of a session cannot wait until the holder has returned the inode.
     fn changes_with_a_session(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
         let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());
+        // `links_from` lists the file's names in the directories from `ino` on, so only the first can tell.
         let is_entry = |file| self.derived.links_from(file, ino).next().is_some_and(|(parent, _)| parent == ino);
         // Search the shorter list: the entries of the directory, or all ephemeral inodes.
         if inode.entries() < ephemerals.len() as u64 {
@@ -158,13 +178,15 @@ impl State {
     }
 
     /// Add an inode to a delegation, with a share in each directory above the inode and a reserve in each quota there.
-    /// Does nothing if the place of the inode in the tree does not allow that.
+    /// Does nothing if the inode is outside the holder's scope, if no reserve can be made, or if the delegation would
+    /// grow too large.
     fn lend(&mut self, session: SessionId, delegation: &mut Delegation, ino: Ino) {
+        // Each directory above the inode, with the number of the inode's names that are below that directory.
         let above = self.derived.directories_above(ino);
         let names = self.derived.all_links(ino).count() as u64;
         let at_and_above = || above.keys().copied().chain([ino]);
 
-        // A scoped certificate must cover all names of the inode.
+        // With a scoped certificate, all names of the inode must be below the certificate's directory.
         let is_in_scope = delegation.within.is_none_or(|root| above.get(&root) == Some(&names));
         // Quotas count a write at each name of its file, so writes to a file with several names could exceed the
         // reserve.

@@ -1,20 +1,24 @@
 //! The record of programs that mounts have fenced or restarted. It exists only for `keelfs status`.
 //!
-//! Each report of a mount lists all programs that the mount fences now, so it replaces that part of the mount's earlier
-//! reports. Restarts accumulate, until the record is full.
+//! When a mount has lost a program's lock or changes, it fences the program (refuses its further changes), and may
+//! restart it. The mount reports both to the cluster, which keeps one [`Incident`] for each program.
+//!
+//! Each report lists all programs that the mount fences now, so they replace the fenced programs of the mount's earlier
+//! reports. But a report lists only the restarts since the last one, so restarts accumulate until the record is full.
 
 use crate::state::{Entry, State};
 use crate::{HitProgram, Incident, Outcome, Refusal, Reply, SessionId};
 use keelfs_base::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
 
 impl State {
-    /// All incidents, oldest first. The fenced programs of an overdue mount are left out, because nobody knows whether
-    /// they still run.
+    /// All incidents, oldest first. If a mount is overdue (silent beyond the lifetime of its session), its fenced
+    /// programs are left out, because nobody knows whether they still run.
     pub fn incidents(&self) -> impl Iterator<Item = &Incident> {
         let all = self.outages.incidents.iter().map(|(_, incident)| incident);
         all.filter(|incident| incident.is_restarted || !self.is_overdue(incident.session))
     }
 
+    /// Record the report of the mount that has sent this entry.
     pub(super) fn report_programs(
         &mut self,
         entry: &Entry,
@@ -28,6 +32,7 @@ impl State {
         let label = self.sessions.get(&session).ok_or(Refusal::SessionEnded)?.label.to_string();
 
         self.remove_fenced_programs(session);
+        // The key of an incident is the entry and the position in the report, so the incidents are ordered by age.
         for (position, program) in (0..=u32::MAX).zip(fenced.iter().chain(restarted)) {
             let is_restarted = position as usize >= fenced.len();
             self.make_space_for_incident();
@@ -47,7 +52,8 @@ impl State {
         }
     }
 
-    /// If the record is full, remove its oldest restart, which needs no attention, or else its oldest incident.
+    /// If the record is full, remove one incident. That is the oldest restart, because a restarted program needs no
+    /// attention from an operator. If there is no restart, it is the oldest fenced program.
     fn make_space_for_incident(&mut self) {
         let incidents = &mut self.outages.incidents;
         if incidents.len() < INCIDENTS_MAX {

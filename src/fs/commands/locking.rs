@@ -1,5 +1,7 @@
-//! The commands on locks. This file checks that the inode may be locked; `state/locks` has the rules for the locks
-//! themselves.
+//! The commands on file locks, as `fcntl(2)` and `flock(2)` set them. This file checks that the inode may be locked,
+//! and passes the command on to [`Locks`], which has the rules for conflicts and waiting.
+//!
+//! A lock belongs to an *owner* within a session: a process, or an open file description.
 
 use crate::state::hash::hash_of;
 use crate::state::locks::Locks;
@@ -7,18 +9,19 @@ use crate::state::{Entry, State};
 use crate::{Command, LockHolder, LockMode, LockWait, Outcome, Refusal, Reply, SessionId};
 
 impl State {
-    /// The files with locks or waiting requests. A file counts once for each session that has some.
+    /// The number of files with locks or waiting requests. A file counts once for each session that has some there.
     pub fn locked_files(&self) -> usize {
         self.locks.locked_files()
     }
 
-    /// A hash that changes with each lock and each waiting request.
+    /// A hash of all locks and waiting requests, by which a node notices that an entry has changed any of them.
     #[doc(hidden)]
     pub fn locks_hash(&self) -> u128 {
         self.locks.hash()
     }
 
-    /// The first `count_max` waiting requests of a session, and their hash.
+    /// The first `count_max` waiting requests of a session, and the hash of that list. A client that waits for locks
+    /// sends the hash that it has seen, and its node responds when the hash differs.
     #[doc(hidden)]
     pub fn lock_waits(&self, session: SessionId, count_max: usize) -> (Vec<LockWait>, u128) {
         let waits: Vec<_> = self.locks.waits_of(session).take(count_max).collect();
@@ -26,7 +29,7 @@ impl State {
         (waits, hash)
     }
 
-    /// The owners that wait for a lock. An owner counts once for each file.
+    /// The number of owners that wait for a lock. An owner counts once for each file.
     pub fn lock_waiters(&self) -> usize {
         self.locks.waiters()
     }
@@ -34,9 +37,11 @@ impl State {
     /// Apply `Lock`, `CancelLock` or `ReleaseOwner`. The latter two succeed if the inode no longer exists.
     pub(super) fn apply_lock_command(&mut self, entry: &Entry, command: &Command) -> Outcome {
         match command {
+            // An unlock only needs the inode to exist.
             Command::Lock { ino, mode: LockMode::Unlock, .. } => {
                 self.inode(*ino)?;
             }
+            // A new lock is also refused on a temporary file that has expired.
             Command::Lock { ino, .. } => self.check_lockable(*ino)?,
             _ => {}
         }

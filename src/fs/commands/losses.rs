@@ -1,8 +1,10 @@
-//! The record of delegations that have ended without a return.
+//! The record of changes that mounts with write-behind may have lost.
 //!
-//! For example, the session of a mount with write-behind expires during a partition. The cluster knows what the mount
-//! had borrowed, but not whether it had queued changes, so it records a possible loss. When the mount reconnects, it
-//! reports the number of its lost changes. The record is removed if there were none.
+//! Normally a mount sends all its queued changes, and then returns its delegation. If the delegation ends in another
+//! way, the changes that are still queued are lost. For example, the mount's session expires during a partition. The
+//! cluster knows what the mount had borrowed, but not whether it had queued changes, so it records a possible [`Loss`]
+//! for operators. When the mount reconnects, in a new session, it reports the number of its lost changes. The record is
+//! removed if there were none.
 
 use crate::state::{Entry, State};
 use crate::{COURTESY_FORMAT, Ino, Loss, LossCause, Outcome, Refusal, Reply, SessionId};
@@ -10,15 +12,18 @@ use bytes::Bytes;
 use keelfs_base::limits::{LOSS_PATH_BYTES_MAX, LOSS_PATHS_MAX, LOSSES_MAX};
 
 impl State {
-    /// End the delegation of a session, if it has one, although its holder has not returned it.
+    /// End the delegation of a session, if it has one, although the mount has not returned it. Record the possible
+    /// loss.
     pub(super) fn revoke_delegation(&mut self, session: SessionId, cause: LossCause) {
         let Some(loss) = self.loss_of(session, cause) else { return };
         self.put_delegation(session, None);
+        // Older formats keep no list of losses, but only the time of the latest one.
         if self.format < COURTESY_FORMAT {
             self.delegations.abandoned = loss.time;
             return;
         }
 
+        // A full list forgets its oldest loss.
         let losses = &mut self.delegations.losses;
         let oldest = losses.iter().min_by_key(|(_, loss)| loss.time).map(|(session, _)| *session);
         if losses.len() >= LOSSES_MAX
@@ -29,14 +34,15 @@ impl State {
         losses.insert(session, loss);
     }
 
-    /// What is recorded if the delegation of this session ends now. `None`: it has none.
+    /// The loss that would be recorded if the delegation of this session ended now. `None` if it has no delegation.
     pub(crate) fn loss_of(&self, session: SessionId, cause: LossCause) -> Option<Loss> {
         if !self.delegations.active.contains(&session) {
             return None;
         }
-        // Only the topmost borrowed inodes are listed: those with a name in a directory that is not borrowed.
-        let is_held = |directory| self.delegations.holds(session, directory);
-        let is_top = |ino: &Ino| self.derived.parents(*ino).any(|parent| !is_held(parent));
+        // The loss lists the paths of the topmost borrowed inodes: those with a name in a directory that is not
+        // borrowed. Beyond a limit, these inodes are only counted.
+        let is_borrowed = |directory| self.delegations.holds(session, directory);
+        let is_top = |ino: &Ino| self.derived.parents(*ino).any(|parent| !is_borrowed(parent));
         let mut tops = self.delegations.held_by(session).filter(is_top);
         let paths = tops.by_ref().take(LOSS_PATHS_MAX).map(|ino| self.short_path(ino)).collect();
         let more_paths = tops.count() as u32;
@@ -45,6 +51,7 @@ impl State {
         Some(Loss { session, label, time: self.clock, cause, paths, more_paths, changes: None })
     }
 
+    /// The path of an inode. If the inode has no path, or a long one, its number is shown instead.
     fn short_path(&self, ino: Ino) -> Bytes {
         match self.path_to(ino) {
             Some(path) if path.len() <= LOSS_PATH_BYTES_MAX => path.into(),
@@ -52,15 +59,18 @@ impl State {
         }
     }
 
-    /// Record how many changes a client had queued in its earlier `session`.
+    /// Record how many changes a client has lost with its earlier `session`. The report arrives in a new session.
     pub(super) fn report_loss(&mut self, entry: &Entry, session: SessionId, changes: u32) -> Outcome {
         let Some(loss) = self.delegations.losses.get(&session).cloned() else { return Ok(Reply::Done) };
-        // Only the same client may report, and all sessions of a client have one label. For a scoped certificate, the
-        // node adds that certificate to the label, so such a client cannot speak for others.
+        // Only the client that had the delegation may report. It is recognized by its label, the description that all
+        // its sessions have. If a client has a scoped certificate, its node adds the certificate to the label, so such
+        // a client cannot report for others.
         let reporter = self.sessions.get(&entry.session).ok_or(Refusal::SessionEnded)?;
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);
         }
+        // The record is removed if only the session has ended, and nothing was queued. If the cluster has refused a
+        // queued change, the record stays in any case.
         if changes == 0 && loss.cause == LossCause::SessionEnded {
             self.delegations.losses.remove(&session);
         } else {

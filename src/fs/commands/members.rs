@@ -2,22 +2,24 @@
 //!
 //! A node whose data directory was emptied or reverted has forgotten votes and acknowledged entries. It must never take
 //! part again, because a quorum that counts it could elect two leaders in a term or lose acknowledged entries. Such a
-//! node is recognized by three values that it reported before:
+//! node is recognized by comparing what it reports at a start with what the cluster has recorded before:
 //!
 //! * its *instance*, a random number chosen when its data directory was created. Another instance means another
 //!   directory: the first one was lost;
 //! * its *incarnation*, which rises with each start, and its *run*, a random number chosen at each start. A lower
 //!   incarnation, or the same one with another run, means that the directory is an old copy;
-//! * how far its log is durable, which leaders record every few seconds. A later start whose log ends before that point
-//!   is an old copy as well, even if it was made during the last run.
+//! * how far its log is durable, which leaders record every few seconds (`NodeRecord::holds`). If the log ends before
+//!   that point at a later start, the directory is an old copy as well. This also detects a copy that was made during
+//!   the node's last run, and so has the right incarnation.
 //!
 //! Decision: these records are in the replicated state, not on each peer's own disk. Every node gets them by replaying
-//! the log or from a snapshot, also one that joins later or was repaired, and a start is recorded once a majority has
-//! it. Cost: one log entry for each start of a node, and one every few seconds while there is work. A node that lags
-//! behind may briefly accept a start that the others reject.
+//! the log or from a Raft snapshot, also a node that joins later or was repaired, and a start is recorded once a
+//! majority has its entry. Cost: one log entry for each start of a node, and one every few seconds while there is work.
+//! A node that lags behind may briefly accept a start that the others reject.
 //!
-//! Node ids are never reused. `next_node` stays above the id of a removed node, which distinguishes it from a node that
-//! is not known yet.
+//! Node ids are never reused, and `next_node` is the next id to allocate. A removed node has no record. So an id
+//! without a record belongs to a removed node if it is below `next_node`, and otherwise to a node that is not known
+//! yet.
 
 use super::rename::MOVES_FORMAT;
 use crate::state::records::NodeRecord;
@@ -44,11 +46,13 @@ pub enum RejectionReason {
 }
 
 impl State {
-    /// Apply a membership entry. `members` are all members, learners included.
+    /// Apply an entry that changes the Raft membership. `members` are all members, learners included.
     pub fn set_members(&mut self, index: LogIndex, members: &[u64]) {
+        // The entry has no command, so this only advances the applied index.
         self.skip(index);
-        self.note_membership(index, members);
+        self.update_witness_records(index, members);
 
+        // A node that has got its id, but was never a member, keeps its record: it may still join.
         let was_removed = |node: &u64, record: &NodeRecord| record.member && !members.contains(node);
         let removed: Vec<u64> =
             self.nodes.iter().filter(|(node, record)| was_removed(node, record)).map(|(node, _)| *node).collect();
@@ -66,8 +70,8 @@ impl State {
         }
     }
 
-    /// Check whether this start of a node may take part, according to this state. A node whose id is not allocated yet
-    /// may.
+    /// Check whether this start of a node may take part in the cluster, according to this state. The first start of a
+    /// node may take part, even if the state has not allocated its id yet.
     pub fn check_start(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
         let Some(record) = self.nodes.get(&node) else {
             return if node < self.next_node { Err(RejectionReason::Removed { node }) } else { Ok(()) };
@@ -80,7 +84,8 @@ impl State {
         if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && is_other_run) {
             return Err(RejectionReason::OldStart { node, found: start.incarnation, known: known.incarnation });
         }
-        // If this is the known run itself, its log has grown since `log_end`.
+        // `log_end` is where the log ended at the start. The recorded run has appended to its log since then, so the
+        // comparison says something only about another run.
         if is_other_run && start.log_end < record.holds {
             return Err(RejectionReason::OldLog { node, found: start.log_end.0, known: record.holds.0 });
         }
@@ -92,7 +97,7 @@ impl State {
         self.nodes.get(&node)?.start.as_ref()
     }
 
-    /// How far the log of a node is recorded as durable.
+    /// Up to which index the log of a node is recorded as durable. 0 if nothing is recorded.
     pub fn node_holds(&self, node: u64) -> LogIndex {
         self.nodes.get(&node).map_or(LogIndex(0), |record| record.holds)
     }
@@ -105,6 +110,7 @@ impl State {
                 self.add_witness(node);
                 Ok(Reply::Node(node))
             }
+            // The leader says which bodies the witnesses may free.
             NodeCommand::Cover(coverage) => self.record_coverage(entry.index, coverage),
             NodeCommand::Start { node, start } => self.record_start(*node, start),
             NodeCommand::Holds(reports) => {
@@ -117,10 +123,11 @@ impl State {
         }
     }
 
-    /// Raise the format of the state, even to one that this build does not support. The node must then stop (see
-    /// [`State::format`]).
+    /// Raise the format of the state, even to one that this build does not support. In that case the node stops before
+    /// it applies another entry (see [`State::format`]).
     fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
-        // Earlier moves of directories were not recorded, so the whole tree counts as moved now.
+        // An incremental backup saves everything below a directory that was moved since its base. Formats before
+        // `MOVES_FORMAT` did not record moves, and any directory may have been moved. So the root is marked as moved.
         if self.format < MOVES_FORMAT && format >= MOVES_FORMAT {
             self.update_inode(Ino::ROOT, |root| root.mark_moved(entry.index));
         }
@@ -143,8 +150,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Record how far the log of a node is durable. Reports of earlier runs are ignored. So are reports that reach this
-    /// entry or later ones, because those entries may not be committed.
+    /// Record how far the log of a node is durable. A report counts only if it is from the node's recorded run, and
+    /// names an index before this entry. Only those entries are known to be committed: a node may rightly lose others.
     fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {
         let Some(record) = self.nodes.get(&report.node) else { return };
         let is_current = record.start.is_some_and(|start| start.run == report.run);

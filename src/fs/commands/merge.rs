@@ -1,12 +1,20 @@
-//! A merge makes a restored tree visible, and keeps the inodes that the tree has in common with the live one.
+//! A merge is the last step of a restore. It makes the restored tree visible, but keeps each live inode that equals its
+//! restored copy.
 //!
-//! Bind mounts, working directories, watches and open files refer to inodes, and would not notice a new inode at the
-//! same path. So only the [entries that differ](super::merge_plan) change places between the live tree and the hidden
-//! directory. For example, `/app` is restored, and only `/app/etc/config` differs. Then `/app/etc` stays, and only the
-//! two files named `config` are swapped.
+//! The client has built the restored tree in a *hidden directory* inside the directory that it restores, the *top*.
+//! Swapping the two trees as a whole would be simpler. But bind mounts, working directories, watches and open files
+//! refer to inodes, and would not notice a new inode at the same path. So only the entries that differ change places.
+//! For example, `/app` is restored, and only `/app/etc/config` differs. Then `/app/etc` stays, and only the two files
+//! named `config` are swapped.
+//!
+//! A [`MergePlan`] says what differs. It consists of [`Pair`]s: a `live` inode, and the `restored` one with the same
+//! path. `plan.top` is the pair of the top and the hidden directory. With `plan.only_adds`, the merge only adds the
+//! entries that the live tree lacks.
 //!
 //! Afterwards the hidden directory has what was replaced, beside the copies that were not needed, and the client
 //! deletes it. Watchers get renames into the hidden directory and out of it.
+//!
+//! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth.
 
 use super::merge_plan::{MergePlan, Pair};
 use crate::state::events::Events;
@@ -19,7 +27,7 @@ use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply, UNCH
 impl State {
     /// Execute a plan. `quota` is the new quota of the top directory; with `None`, the old quota stays.
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, quota: Option<Quota>) -> Outcome {
-        // Move the names in a clone, because quotas may refuse the result.
+        // Move the names in a clone, because quotas may refuse the result. The totals are updated once, afterwards.
         let mut merged = self.clone();
         merged.without_totals(|state| {
             for (file, at) in &plan.links {
@@ -33,12 +41,12 @@ impl State {
         let top_keeps_quota = quota.is_none();
         self.check_merged_quotas(&merged, plan, top_keeps_quota)?;
 
-        // Give the live directories the attributes of the restored ones.
+        // Give the live directories the attributes of the restored ones. The quota of the top is set separately below.
         if !plan.only_adds {
             for pair in &plan.changed {
                 merged.swap_attributes(entry, self, *pair);
                 if *pair != plan.top {
-                    merged.adopt_limits(*pair);
+                    merged.adopt_quota_and_expiry(*pair);
                 }
             }
         }
@@ -49,17 +57,19 @@ impl State {
             merged.put_quota(plan.top.live, quota.is_limited().then_some(quota));
         }
 
-        // Incomplete events would make all watchers rescan the whole tree. Only the restored directory needs a rescan.
+        // If the events for watchers could not all be recorded, all watchers would have to rescan the whole tree. But
+        // only the top has changed, so one event for a rescan of the top replaces them.
         if merged.events.is_incomplete {
             merged.events = Events::default();
-            merged.record(EventKind::Rescan, plan.top.live);
+            merged.record_event(EventKind::Rescan, plan.top.live);
         }
         *self = merged;
         Ok(Reply::Done)
     }
 
-    /// Let the name `at`, a hard link of a restored file, refer to the live file that stays in place of the restored
-    /// one. The two files are equal, so neither the directory nor any total changes.
+    /// The live file of the pair `file` stays, but its restored copy has a further hard link, `at`. Let that name refer
+    /// to the live file, so that the result has the hard links of the restored tree. The two files are equal, so
+    /// neither the directory nor any total changes.
     fn pass_link(&mut self, entry: &Entry, file: Pair, at: &Location) {
         let Some(dentry) = self.dentry(at.parent, &at.name) else { return };
         self.put_dentry(at.parent, &at.name, Dentry { ino: file.live, ..dentry });
@@ -74,8 +84,9 @@ impl State {
         self.move_to_other_tree(entry, old, name, live, restored);
         self.move_to_other_tree(entry, new, name, restored, live);
 
+        // A `Close` event tells watchers that a regular file has its complete new content.
         if let Some(file) = new.filter(|ino| self.file(*ino).is_ok()) {
-            self.record_at(EventKind::Close, live, name, file);
+            self.record_event_at(EventKind::Close, live, name, file);
         }
     }
 
@@ -90,24 +101,27 @@ impl State {
             Some(_) => self.replace_dentry(entry, to, name, ino),
             None => self.add_name(entry, to, name, ino),
         }
-        // As after a rename, the next incremental backup must save the inode, and everything below it.
+        // As after a rename, the next incremental backup must save the inode. It finds the inode by the index of its
+        // last change, which is updated here, and saves everything below a directory that is marked as moved.
         self.update_metadata(entry, ino, |inode| {
             if inode.is_directory() {
                 inode.mark_moved(entry.index);
             }
         });
         if let Some(old_site) = self.event_site(from, name) {
-            self.record_at(EventKind::Rename { from: old_site }, to, name, ino);
+            self.record_event_at(EventKind::Rename { from: old_site }, to, name, ino);
         }
     }
 
-    /// Update the totals after the swaps, from the bottom up. Each restored directory is counted again. What it has
-    /// lost, its live directory has gained. The live top contains both trees, so its total stays.
+    /// Update the totals after the swaps, from the bottom up. Entries have moved only within a pair of directories, so
+    /// the sum of the pair's totals is as `before`. So the restored directory is counted again, and the live directory
+    /// gets the rest. The top contains both trees, so its total stays.
     fn recount_merged(&mut self, before: &State, plan: &MergePlan) {
         if !self.has_quotas() {
             return;
         }
         for pair @ Pair { live, restored } in plan.directories.iter().rev().copied() {
+            // The weight of an entry is what it adds to a total: its name, its data, and everything below it.
             let weights = self.entries_of(restored).map(|(_, dentry)| self.weight(dentry.ino));
             let in_restored = weights.fold(Total::ZERO, Total::plus);
             let in_both = before.derived.total(live).plus(before.derived.total(restored));
@@ -123,30 +137,37 @@ impl State {
     /// Check the quotas that the merge does not replace, as if the hidden directory were deleted. `self` is the state
     /// before the merge.
     fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_keeps_quota: bool) -> Result<(), Refusal> {
-        // The merge replaces the whole total `before` of a directory by the total `after`.
-        let holds = |directory, before, after| self.keeps_quota(directory, before, after, before);
+        // Whether the quota of a directory allows that its total changes from `before` to `after`. That counts as
+        // adding all of `after`, and removing all of `before`.
+        let allows = |directory, before, after| {
+            let added = after;
+            let removed = before;
+            self.quota_allows_with_usage(directory, before, added, removed)
+        };
 
-        // The top and the directories above it contain the hidden directory, which does not count.
+        // Check the top and the directories above it. They contain the hidden directory, which `total_beside` leaves
+        // out.
         let mut above = self.derived.upwards(plan.top.live).filter(|ino| top_keeps_quota || *ino != plan.top.live);
         let hidden = plan.top.restored;
-        let hold_above = above.all(|ino| holds(ino, self.total_beside(ino, hidden), merged.total_beside(ino, hidden)));
-        if !hold_above {
+        let fits_above = above.all(|ino| allows(ino, self.total_beside(ino, hidden), merged.total_beside(ino, hidden)));
+        if !fits_above {
             return Err(Refusal::QuotaExceeded);
         }
 
-        // The directories below the top get the restored quotas, unless the merge only adds.
+        // The directories below the top normally get the restored quotas, and need no check. If the merge only adds,
+        // they keep their own quotas. The first pair of the plan is the top, which is skipped.
         if plan.only_adds {
             let mut below = plan.directories.iter().skip(1).map(|pair| pair.live);
-            let hold_below = below.all(|ino| holds(ino, self.derived.total(ino), merged.derived.total(ino)));
-            if !hold_below {
+            let fits_below = below.all(|ino| allows(ino, self.derived.total(ino), merged.derived.total(ino)));
+            if !fits_below {
                 return Err(Refusal::QuotaExceeded);
             }
         }
         Ok(())
     }
 
-    /// Exchange the attributes of the two directories. In this way the replaced entries keep the protection of their
-    /// old directory until they are deleted.
+    /// Exchange the attributes of the two directories. The replaced entries are now in the restored directory, which
+    /// gets the old owner and mode, so they stay as protected as they were until they are deleted.
     fn swap_attributes(&mut self, entry: &Entry, before: &State, Pair { live, restored }: Pair) {
         self.exchange_xattrs(live, restored);
         for (ino, other_ino) in [(live, restored), (restored, live)] {
@@ -165,18 +186,20 @@ impl State {
                 }
             });
         }
-        self.record(EventKind::Attributes, live);
+        self.record_event(EventKind::Attributes, live);
     }
 
-    /// End the deadlines of everything that the merge has taken out of a folder for temporary files.
+    /// A folder for temporary files gives everything below it a deadline that holds only inside the folder. End these
+    /// deadlines for all that the merge has taken out of such a folder.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
-        // A directory may have stopped being a folder when it got the attributes of its counterpart.
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
+            // The directory's own deadline ends if no folder is above the directory any more.
             if !self.is_in_one_folder(directory) {
                 self.end_folder_deadline(directory);
             }
-            // The files below have the deadlines that the backup saved. These deadlines stay if the files are still in
-            // a folder further up, because they may have come from that folder.
+            // The directory may have stopped being a folder when it got the attributes of its counterpart. Then the
+            // deadlines below it end, unless there is another folder further up: the deadlines that the backup has
+            // saved may have come from that folder. Formats before `UNCHANGED_FORMAT` lack this exception.
             let is_in_folder = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
             let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
             if has_stopped_being_folder && !is_in_folder {
@@ -197,7 +220,7 @@ impl State {
     }
 
     /// Give the live directory the quota, the deadline and the ephemeral session of the restored one.
-    fn adopt_limits(&mut self, Pair { live, restored }: Pair) {
+    fn adopt_quota_and_expiry(&mut self, Pair { live, restored }: Pair) {
         self.put_quota(live, self.quotas.get(&restored).copied());
         let Ok(new) = self.inode(restored).map(|inode| inode.rare.get()) else { return };
         self.update_inode(live, |inode| {

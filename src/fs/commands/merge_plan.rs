@@ -1,8 +1,13 @@
-//! Compares a live tree with the restored one in its hidden directory, for a [merge](super::merge).
+//! Plans a [merge](super::merge), the last step of a restore.
+//!
+//! A restore builds its tree in a *hidden directory* inside the directory that it restores. The merge then swaps
+//! entries between this *restored* tree and the *live* tree around it. It swaps only the entries that differ, so that
+//! programs can go on using the other inodes. This file finds these entries, and changes nothing.
 //!
 //! The plan walks both trees together. Directories with the same path form a pair, and both stay where they are. A live
-//! file stays if its restored copy has the same attributes and shares all its data, as an unchanged file of a snapshot
-//! does. All other entries change places. No content is read.
+//! file stays if its restored copy has the same attributes and refers to the same data in the log. That is so if the
+//! copy was made from a snapshot, and the file has not changed since. All other entries change places. No content is
+//! read.
 //!
 //! One log entry executes the whole merge, so the plan counts its work, and fails if there is too much.
 
@@ -14,10 +19,10 @@ use crate::{Ino, Location, Name, Refusal};
 use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this format on, files are compared by their fingerprints. So a live file also stays if an earlier restore has
-/// copied it, and it was defragmented since.
+/// From this format on, files are compared by their *fingerprints*: hashes of their extents that defragmentation does
+/// not change. So a live file stays even if it is itself the copy of an earlier restore, and was defragmented since.
 const FINGERPRINTS_FORMAT: u32 = 13;
-/// The most work of one merge, in the units below. All other changes of the cluster wait for it.
+/// The most work of one merge, in the units below. All other changes of the cluster wait while a merge is applied.
 const WORK_MAX: usize = 16_000_000;
 /// The work for an entry in either directory of a pair. Comparing an extent or an extended attribute takes 1.
 const NAME_WORK: usize = 16;
@@ -38,7 +43,7 @@ type PairedName = (Pair, Name);
 pub(crate) struct MergePlan {
     /// The directory that is restored, and the hidden directory in it.
     pub(super) top: Pair,
-    /// The merge only adds the entries that the live tree lacks.
+    /// Whether the merge only adds the entries that the live tree lacks, and changes nothing that exists.
     pub(super) only_adds: bool,
     /// All pairs of directories, each after the one above it.
     pub(super) directories: Vec<Pair>,
@@ -46,14 +51,14 @@ pub(crate) struct MergePlan {
     pub(super) changed: BTreeSet<Pair>,
     /// The names whose entries change places. One of the two directories may lack the name.
     pub(super) swaps: Vec<PairedName>,
-    /// Further hard links of restored files whose live file stays. These names in the hidden tree pass to the live
-    /// file.
+    /// If a live file stays, its restored copy may have hard links that the live file lacks. These are the names of
+    /// such links in the restored tree, each with the two files. The merge lets them refer to the live file.
     pub(super) links: Vec<(Pair, Location)>,
     work_left: usize,
 }
 
 impl MergePlan {
-    /// What the merge touches.
+    /// The inodes and names about which the merge outdates cached answers.
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
         let swaps = self
@@ -67,19 +72,22 @@ impl MergePlan {
         directories.chain(swaps).chain(links)
     }
 
+    /// Count this much work. Fails if the merge then exceeds [`WORK_MAX`].
     fn spend(&mut self, work: usize) -> Result<(), Refusal> {
         self.work_left = self.work_left.checked_sub(work).ok_or(Refusal::TOO_MUCH_WORK)?;
         Ok(())
     }
 
-    fn change(&mut self, directory: Pair) -> Result<(), Refusal> {
+    /// Plan that the directories of this pair change.
+    fn add_changed(&mut self, directory: Pair) -> Result<(), Refusal> {
         let is_new = self.changed.insert(directory);
         if is_new { self.spend(CHANGE_WORK) } else { Ok(()) }
     }
 
-    fn swap(&mut self, directory: Pair, name: Name) -> Result<(), Refusal> {
+    /// Plan that the entries with this name change places between the two directories.
+    fn add_swap(&mut self, directory: Pair, name: Name) -> Result<(), Refusal> {
         self.swaps.push((directory, name));
-        self.change(directory)?;
+        self.add_changed(directory)?;
         self.spend(CHANGE_WORK)
     }
 }
@@ -94,7 +102,7 @@ impl State {
         inner: Ino,
         only_adds: bool,
     ) -> Result<MergePlan, Refusal> {
-        self.check_hidden(outer, name, inner)?;
+        self.check_inner_directory(outer, name, inner)?;
         let top = Pair { live: outer, restored: inner };
         let changed = BTreeSet::from([top]);
         let mut plan = MergePlan {
@@ -111,8 +119,10 @@ impl State {
         Ok(plan)
     }
 
-    /// Walk both trees, and plan everything that concerns directories, or names in only one tree. Returns the remaining
-    /// pairs of inodes, which are not both directories, each with the names at which the two inodes meet.
+    /// Walk both trees, and plan everything that concerns directories, or names in only one tree.
+    ///
+    /// Returns the pairs that remain to be decided, in which at least one inode is no directory. With hard links, the
+    /// same two inodes may have several paths in common, so each pair comes with a list of its names.
     fn plan_directories(&self, plan: &mut MergePlan) -> Result<BTreeMap<Pair, Vec<PairedName>>, Refusal> {
         let mut files = BTreeMap::<Pair, Vec<PairedName>>::new();
         let mut unvisited = vec![plan.top];
@@ -122,14 +132,14 @@ impl State {
                 self.plan_removals(plan, directory)?;
                 let is_unchanged = self.have_same_attributes(plan, directory)?;
                 if !is_unchanged {
-                    plan.change(directory)?;
+                    plan.add_changed(directory)?;
                 }
             }
 
             for (name, restored) in self.entries_of(directory.restored) {
                 plan.spend(NAME_WORK)?;
                 let Some(live) = self.dentry(directory.live, &name) else {
-                    plan.swap(directory, name)?;
+                    plan.add_swap(directory, name)?;
                     continue;
                 };
                 let pair = Pair { live: live.ino, restored: restored.ino };
@@ -146,8 +156,9 @@ impl State {
     /// Decide for each pair of files whether the live file stays, or the two change places at all their common names.
     fn plan_files(&self, plan: &mut MergePlan, files: BTreeMap<Pair, Vec<PairedName>>) -> Result<(), Refusal> {
         let hidden = Branch::new(&self.derived, plan.top.restored);
-        // The result must have exactly the hard links of the restored tree. So each file is matched with at most one
-        // other.
+        // The result must have exactly the hard links of the restored tree. A file with several names may be in several
+        // pairs, but one live file can stand in for only one restored file, and the reverse. `matched` has the files of
+        // the pairs whose live file stays.
         let mut matched = BTreeSet::new();
         for (pair, names) in files {
             let is_unmatched = !matched.contains(&pair.live) && !matched.contains(&pair.restored);
@@ -157,16 +168,16 @@ impl State {
                 matched.extend([pair.live, pair.restored]);
             } else {
                 for (directory, name) in names {
-                    plan.swap(directory, name)?;
+                    plan.add_swap(directory, name)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Plan that a live file takes over the names that only its restored copy has. `common` are the names of both
-    /// files. Returns `false` if the live file would get too many names, or if a name of the copy is outside the hidden
-    /// tree.
+    /// Plan that a live file takes over the names that only its restored copy has. `common` are the names that both
+    /// files have, and `hidden` tells which directories are in the restored tree. Returns `false`, and plans nothing,
+    /// if the live file would get too many names, or if a name of the copy is outside the restored tree.
     fn plan_links(
         &self,
         plan: &mut MergePlan,
@@ -196,7 +207,7 @@ impl State {
         for (name, live) in self.entries_of(directory.live) {
             plan.spend(NAME_WORK)?;
             if live.ino != plan.top.restored && self.dentry(directory.restored, &name).is_none() {
-                plan.swap(directory, name)?;
+                plan.add_swap(directory, name)?;
             }
         }
         Ok(())
@@ -205,7 +216,8 @@ impl State {
     /// Whether the live file equals its restored copy, and so need not be replaced.
     fn may_stay(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
         // A command that runs under `keelfs lock` relies on the files beside the lock file, which the restore may
-        // change. So the lock file is always replaced, which makes `keelfs lock` end its command.
+        // change. So the lock file is always replaced, which makes `keelfs lock` end its command. The sessions of
+        // `keelfs lock` are those that have chosen their own lifetimes.
         let guards_a_command = self.locks.held(file.live).any(|lock| self.lifetimes.contains(&lock.session));
         if guards_a_command {
             return Ok(false);
@@ -216,24 +228,35 @@ impl State {
         }
 
         if self.format >= FINGERPRINTS_FORMAT {
+            // Computing a fingerprint visits each extent.
             for _ in self.extents_of(file.live).chain(self.extents_of(file.restored)) {
                 plan.spend(1)?;
             }
             return Ok(self.data_fingerprint(file.live) == self.data_fingerprint(file.restored));
         }
 
-        // Older formats compare extents. The live file may have been defragmented since the snapshot from which the
-        // copy was made. So its extents are taken from the newest tree in which it has its current version, and the
-        // copy's correction.
+        self.have_same_extents(plan, file)
+    }
+
+    /// The comparison of the data in the formats before [`FINGERPRINTS_FORMAT`].
+    ///
+    /// The copy has the extents of the snapshot from which it was made. If the live file was defragmented since, it has
+    /// other extents for the same data. So the copy is compared with the live file as it was before that, if some
+    /// snapshot still has the file in that form.
+    fn have_same_extents(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
+        // The trees in which the live file has its current content: the live tree, and then snapshots, newest first.
         let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);
-        let correction = self.corrections.get(&file.restored);
         let mut unchanged = self.trees().take_while(|tree| version(tree) == version(self));
+
+        // Each defragmentation changes a number of the file, its *correction*, and a copy gets the correction of its
+        // source. So equal corrections show in which tree the file was as defragmented as the copy is.
+        let correction = self.corrections.get(&file.restored);
         let source = unchanged.find(|tree| tree.corrections.get(&file.live) == correction);
         are_equal(plan, source.unwrap_or(self).extents_of(file.live), self.extents_of(file.restored))
     }
 
     fn have_same_attributes(&self, plan: &mut MergePlan, Pair { live, restored }: Pair) -> Result<bool, Refusal> {
-        let has_same_fields = restorable(self.inode(live)?) == restorable(self.inode(restored)?);
+        let has_same_fields = restored_fields(self.inode(live)?) == restored_fields(self.inode(restored)?);
         if !has_same_fields || self.quotas.get(&live) != self.quotas.get(&restored) {
             return Ok(false);
         }
@@ -257,8 +280,9 @@ fn are_equal<T: PartialEq>(
 }
 
 /// The fields of an inode that a restore sets, for comparison.
-fn restorable(inode: &Inode) -> impl PartialEq {
+fn restored_fields(inode: &Inode) -> impl PartialEq {
     let kind = match inode.kind {
+        // The entries of a directory are compared one by one, so its counters are left out here.
         InodeKind::Directory { default_ttl_ns, .. } => {
             InodeKind::Directory { entries: 0, cookie_next: 0, default_ttl_ns }
         }

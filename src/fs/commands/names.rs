@@ -11,8 +11,10 @@
 //! Invariants:
 //!
 //! * The link count of a file is the number of its names. A directory has at most one name.
-//! * A removal that expects an inode is refused as `Raced` if the name refers to another inode.
-//! * A replaced name keeps its cookie (its position in listings), so a concurrent listing shows the name exactly once.
+//! * A removal may name the inode that its client has seen at the name. It is refused as `Raced` if the name refers to
+//!   another inode by then.
+//! * Each dentry has a *cookie*, its position in listings. A name that gets another inode keeps its cookie, so a
+//!   concurrent listing shows the name exactly once.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
@@ -40,6 +42,7 @@ impl RequestedMode {
 }
 
 impl State {
+    /// Create a file, a directory, a symlink or a special file at a free name.
     pub(crate) fn make(
         &mut self,
         entry: &Entry,
@@ -53,13 +56,13 @@ impl State {
         if self.dentry(parent, name).is_some() {
             return Err(Refusal::NameTaken);
         }
-        self.check_new_name(parent, Total::file(0))?;
+        self.check_quotas_for_name(parent, Total::file(0))?;
 
         let ino = self.create(entry, parent, &directory, name, kind, requested);
         self.attributes_reply(ino)
     }
 
-    /// Create an inode under a free name in `parent`, whose inode is `directory`.
+    /// Create an inode under a free name in `parent`, whose inode is `directory`. The caller has made all checks.
     pub(super) fn create(
         &mut self,
         entry: &Entry,
@@ -69,16 +72,16 @@ impl State {
         kind: InodeKind,
         requested: RequestedMode,
     ) -> Ino {
-        let ino = self.create_unlinked(entry, parent, directory, kind, requested);
-        self.expire_with_folder(entry, parent, ino);
+        let ino = self.create_before_naming(entry, parent, directory, kind, requested);
+        self.inherit_folder_deadline(entry, parent, ino);
         self.add_name(entry, parent, name, ino);
-        self.record_at(EventKind::Create, parent, name, ino);
+        self.record_event_at(EventKind::Create, parent, name, ino);
         ino
     }
 
     /// Create an inode that inherits from `parent`, whose inode is `directory`. The link count of the new inode already
     /// includes a name, which the caller must add.
-    pub(super) fn create_unlinked(
+    pub(super) fn create_before_naming(
         &mut self,
         entry: &Entry,
         parent: Ino,
@@ -92,7 +95,8 @@ impl State {
         ino
     }
 
-    /// Store a new inode under the next number, or under the number that a queued change has chosen.
+    /// Store a new inode under the next free number. A mount with write-behind has chosen the number already, from a
+    /// range that was reserved for the mount; then the number is `entry.made`.
     pub(super) fn allocate_inode(&mut self, entry: &Entry, inode: Inode) -> Ino {
         let ino = entry.made.unwrap_or(Ino(self.next_ino));
         self.next_ino = self.next_ino.max(ino.0.saturating_add(1));
@@ -100,10 +104,11 @@ impl State {
         ino
     }
 
-    /// Create a file without a name, held by the session of this entry.
+    /// Create a file without a name, for `O_TMPFILE`. It is an orphan that only the session of this entry may have
+    /// open.
     pub(super) fn make_nameless(&mut self, entry: &Entry, parent: Ino, requested: RequestedMode) -> Outcome {
         let directory = self.linked_directory(parent)?.clone();
-        let ino = self.create_unlinked(entry, parent, &directory, InodeKind::EMPTY_FILE, requested);
+        let ino = self.create_before_naming(entry, parent, &directory, InodeKind::EMPTY_FILE, requested);
         self.update_inode(ino, |inode| inode.nlink = 0);
         self.hold_new_orphan(entry.session, ino);
         self.attributes_reply(ino)
@@ -112,6 +117,7 @@ impl State {
     /// Give a further name to a file that still has a name.
     pub(crate) fn link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         let inode = self.inode(ino)?;
+        // A directory is refused in any case, but with another error, by `check_link`.
         if !inode.is_linked() && !inode.is_directory() {
             return Err(Refusal::NoSuchName);
         }
@@ -122,7 +128,7 @@ impl State {
     pub(super) fn link_nameless(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         let bytes = self.inode(ino)?.allocated();
         self.check_link(ino, parent, name, self.links_max())?;
-        self.check_new_name(parent, Total::file(bytes))?;
+        self.check_quotas_for_name(parent, Total::file(bytes))?;
         self.add_link(entry, ino, parent, name)
     }
 
@@ -141,12 +147,15 @@ impl State {
 
     /// Give a file this name, after the caller has checked it.
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
+        // These three steps must see whether the file had a name so far: it stops being an orphan; it may enter or
+        // leave a folder for temporary files; and the new file of `keelfs update --rename` becomes ephemeral.
         self.remove_holders(ino);
-        self.before_link(entry, ino, parent);
+        self.update_deadline_before_link(entry, ino, parent);
         self.begin_draft(entry, ino, name);
+
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
-        self.record_at(EventKind::Create, parent, name, ino);
+        self.record_event_at(EventKind::Create, parent, name, ino);
         self.attributes_reply(ino)
     }
 
@@ -181,7 +190,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The inode at a name. Fails with `Raced` if the proposer expected another one.
+    /// The inode at a name. Fails with `Raced` if the client has expected another inode there.
     pub(super) fn lookup_expected(
         &self,
         parent: Ino,
@@ -190,10 +199,12 @@ impl State {
     ) -> Result<(Ino, &Inode), Refusal> {
         self.directory(parent)?;
         let ino = self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino;
-        match expected {
-            Some(seen) if seen != ino && !bugs::is_enabled(Bug::UnlinkWithoutCheck) => Err(Refusal::Raced),
-            _ => Ok((ino, self.inode(ino)?)),
+        let is_other_inode = expected.is_some_and(|seen| seen != ino);
+        // A deliberate bug, which the simulation must find: a name is removed although it refers to another inode.
+        if is_other_inode && !bugs::is_enabled(Bug::UnlinkWithoutCheck) {
+            return Err(Refusal::Raced);
         }
+        Ok((ino, self.inode(ino)?))
     }
 
     // --- changes that cannot fail
@@ -245,6 +256,7 @@ impl State {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
+        // A deadline from a folder for temporary files holds only inside the folder, so it ends with the last name.
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }
@@ -256,7 +268,8 @@ impl State {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
 
-        // The totals are updated once for all names, which visits each directory above them only once.
+        // For quotas, each directory has a total of what is below it. Updating the totals for each name would walk to
+        // the root each time. So all names are subtracted at once here, and then removed without further updates.
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }
@@ -272,6 +285,7 @@ impl State {
 
     /// All names of an inode, with their directories, in the order of the directories' numbers.
     pub(crate) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
+        // One index gives the directory and the cookie of each name, and another one the name for these two.
         self.derived.all_links(ino).filter_map(|(parent, cookie)| {
             let name = self.derived.cookies.get(&(parent, cookie))?;
             Some((parent, name.clone()))
@@ -329,7 +343,8 @@ pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-/// The deadline from a plain `default-ttl` of the directory. [`State::expire_with_folder`] handles the other forms.
+/// The deadline that a new inode gets from a plain `default-ttl` of its directory, such as `1h`. The other forms make
+/// the directory a folder for temporary files, and [`State::inherit_folder_deadline`] handles those.
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {
         ExpirySetting::Plain(ns) => ExpirySetting::Plain(entry.deadline_after(ns)),
@@ -351,6 +366,6 @@ pub(super) fn inode_kind(node: &NewNode) -> Result<InodeKind, Refusal> {
 
 fn checked_target(target: &Bytes) -> Result<Bytes, Refusal> {
     let valid = !target.is_empty() && target.len() <= SYMLINK_BYTES_MAX && !target.contains(&0);
-    // Copied, because the command may be a slice of a much larger buffer, which would stay in memory.
+    // The target is copied, because it may be a slice of a much larger buffer, which would otherwise stay in memory.
     if valid { Ok(Bytes::copy_from_slice(target)) } else { Err(Refusal::Invalid) }
 }

@@ -1,14 +1,21 @@
 //! Orphans: inodes without a name that a process may still have open.
 //!
 //! Opening a file writes no log entry, so the cluster does not know which sessions have a file open when its last name
-//! is removed. Therefore every session that exists at that time counts as a holder, until it reports that it does not
-//! have the file open (`KeepAlive`) or ends. The inode is deleted after its last holder has released it, with its
-//! extents, attributes and locks.
+//! is removed. Therefore every session that exists at that time becomes a *holder* of the orphan. A session releases
+//! its hold when it reports that it does not have the file open (`KeepAlive`), or when it ends. After the last release,
+//! the inode is deleted, with its extents, attributes and locks.
 //!
-//! Sessions that are opened later are not holders, because they find no name to open. If such a session opens the inode
-//! after an earlier lookup, its descriptor gets ESTALE once the inode is deleted.
+//! Sessions that are opened later are not holders, because they find no name to open. A program may still reach the
+//! inode in such a session, through an earlier lookup. Its descriptor then gets ESTALE once the inode is deleted.
 //!
 //! A file that was created without a name is an orphan from the start, held only by the session that created it.
+//!
+//! This file maintains three maps of the state:
+//!
+//! * `holds` has an item (session, orphan) for each holder of each orphan.
+//! * `orphans` has the number of holders of each orphan.
+//! * `last_parents` has the directory in which an orphan had its last name. Queries need it, for example to decide
+//!   whether a client with a scoped certificate may still read the orphan.
 
 use crate::state::State;
 use crate::{Ino, SessionId};
@@ -17,8 +24,9 @@ use crate::{Ino, SessionId};
 const LOCK_SESSIONS_FORMAT: u32 = 8;
 
 impl State {
-    /// At most `limit` orphans with numbers above `after` that this session holds, in order. Orphans that the session
-    /// has borrowed are left out, because it cannot release them yet.
+    /// At most `limit` orphans with numbers above `after` that this session holds, in order. The session's client
+    /// checks which of them it can release. Orphans that the session has borrowed for write-behind are left out,
+    /// because it cannot release them yet.
     pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
         let held = self.holds_from(session, Ino(after.0.saturating_add(1)));
         held.filter(|ino| !self.delegations.holds(session, *ino)).take(limit).collect()
@@ -29,6 +37,7 @@ impl State {
         self.holds_from(session, Ino(0))
     }
 
+    /// As [`State::holds_of`], but only the orphans whose number is at least `from`.
     fn holds_from(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
         self.holds.range((session, from)..=(session, Ino(u64::MAX))).map(|((_, ino), ())| *ino)
     }
@@ -40,7 +49,8 @@ impl State {
             return;
         }
         self.last_parents.insert(ino, parent);
-        let holders: Vec<_> = self.sessions.iter().map(|(id, _)| *id).filter(|id| self.may_use(*id, ino)).collect();
+        let holders: Vec<_> =
+            self.sessions.iter().map(|(id, _)| *id).filter(|id| self.may_have_open(*id, ino)).collect();
         if holders.is_empty() {
             return self.delete_inode(ino);
         }
@@ -50,12 +60,17 @@ impl State {
         self.orphans.insert(ino, u32::try_from(holders.len()).unwrap_or(u32::MAX));
     }
 
-    /// Whether a session may have this inode open. A session that has chosen its lifetime belongs to one lock, and
-    /// opens no other file. It must not hold other orphans, because it may outlive its dead client by an hour.
-    fn may_use(&self, session: SessionId, ino: Ino) -> bool {
-        self.format < LOCK_SESSIONS_FORMAT
-            || !self.lifetimes.contains(&session)
-            || self.locks.held(ino).chain(self.locks.waiting(ino)).any(|lock| lock.session == session)
+    /// Whether a session may have this inode open, and so must become a holder.
+    ///
+    /// That is true of all sessions except those of `keelfs lock`, which open only the file that they lock. Such a
+    /// session chooses its own lifetime, and may outlive its dead client by an hour. As a holder, it would keep all
+    /// files that are deleted meanwhile.
+    fn may_have_open(&self, session: SessionId, ino: Ino) -> bool {
+        let is_lock_session = self.format >= LOCK_SESSIONS_FORMAT && self.lifetimes.contains(&session);
+        if !is_lock_session {
+            return true;
+        }
+        self.locks.held(ino).chain(self.locks.waiting(ino)).any(|lock| lock.session == session)
     }
 
     /// Make a new inode without a name an orphan that only this session holds.
@@ -64,12 +79,13 @@ impl State {
         self.orphans.insert(ino, 1);
     }
 
-    /// Forget all holders of an orphan, because the orphan is about to get a name.
+    /// Forget all holders of an inode that is about to get a name. Does nothing if the inode is no orphan.
     pub(super) fn remove_holders(&mut self, ino: Ino) {
-        if self.orphans.remove(&ino).is_none() {
+        let was_orphan = self.orphans.remove(&ino).is_some();
+        if !was_orphan {
             return;
         }
-        self.last_parents.remove(ino, |directory| self.inodes.contains(&directory));
+        self.forget_last_parent(ino);
         let sessions: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
         for session in sessions {
             self.holds.remove(&(session, ino));
@@ -78,8 +94,9 @@ impl State {
 
     /// Record that the session does not have the orphan open. Deletes the orphan if no other session holds it.
     pub(super) fn release_hold(&mut self, session: SessionId, ino: Ino) {
-        // Queued changes may still use a borrowed inode.
-        if self.delegations.holds(session, ino) {
+        // If the session has borrowed the inode for write-behind, changes in its queue may still use the inode.
+        let is_borrowed = self.delegations.holds(session, ino);
+        if is_borrowed {
             return;
         }
         let was_holder = self.holds.remove(&(session, ino)).is_some();
@@ -109,11 +126,18 @@ impl State {
         for offset in offsets {
             self.remove_extent(ino, offset);
         }
+        // A file has a correction if it was defragmented.
         self.corrections.remove(&ino);
         self.remove_xattrs(ino);
         self.locks.forget(ino);
         self.put_quota(ino, None);
         self.remove_inode(ino);
+        self.forget_last_parent(ino);
+    }
+
+    /// Remove an inode that is no longer an orphan from `last_parents`. That map also keeps the deleted directories
+    /// above an orphan, and needs to know which directories still exist in order to forget the others.
+    fn forget_last_parent(&mut self, ino: Ino) {
         self.last_parents.remove(ino, |directory| self.inodes.contains(&directory));
     }
 }

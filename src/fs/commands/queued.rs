@@ -1,11 +1,19 @@
 //! Applying the entries of a client that writes behind.
 //!
-//! The client numbers its entries, sends several at once, and repeats them after a failure. For example, the queue
-//! expects entry 8. A repeated entry 7 is confirmed without an effect, entry 8 is executed, and an entry 9 that has
-//! overtaken it is refused. So the state always has a prefix of the client's changes.
+//! Such a client, the *holder* of a delegation, executes its changes on its own copy of the borrowed inodes, the
+//! *shadow*. It then sends them in a *queue* of log entries. An entry borrows inodes (`Grant`), carries changes
+//! (`Changes`), or ends the delegation (`Return`).
 //!
-//! Each change has succeeded in the client's shadow, so a change that fails here is a defect of the client. Its
-//! delegation ends, and it can queue nothing more. The [record of the loss](super::losses) keeps the reason.
+//! The client numbers its entries, sends several at once, and repeats them after a failure. For example, the state
+//! expects entry 8. A repeated entry 7 is confirmed without an effect, entry 8 is executed, and an entry 9 that has
+//! overtaken entry 8 is refused. So the state always has a prefix of the client's changes.
+//!
+//! Each change has succeeded in the shadow, so a change that fails here is a [`Defect`] of the client. The queue is
+//! then *broken*: the delegation ends, and the session can queue nothing more. The [record of the loss](super::losses)
+//! keeps the reason.
+//!
+//! The state keeps a [`Queue`] for each such session. Its `next` is the number of the expected entry, or `None` if the
+//! queue is broken. Its `numbers` are something else: the inode numbers that are reserved for the client's new inodes.
 
 use super::grants::NAMES_MAX;
 use crate::interface::description::Operand;
@@ -17,6 +25,7 @@ use crate::{
     CLOCK_AHEAD_NS_MAX, CORRECTED_CLOCK_FORMAT, COURTESY_FORMAT, COURTESY_NS, Cause, Change, Command, Defect, Ino,
     LossCause, NANOS_PER_SECOND, Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
 };
+use itertools::Either;
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 
 impl State {
@@ -34,6 +43,7 @@ impl State {
         }
 
         queue.next = number.checked_add(1);
+        // The leader's clock at the queue's latest entry. In older formats it does not follow a clock that is set back.
         queue.clock = if self.format >= CORRECTED_CLOCK_FORMAT { entry.clock } else { queue.clock.max(entry.clock) };
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
@@ -41,7 +51,7 @@ impl State {
             QueuedStep::Changes(changes) => self.apply_changes(entry, changes, &mut queue),
         }
 
-        // The queue is broken after a failed change, and when its numbers are used up.
+        // The queue is broken after a failed change, and when the number of its entries has overflowed.
         let may_continue = queue.next.is_some();
         self.delegations.queues.insert(entry.session, queue);
         if !may_continue {
@@ -53,13 +63,14 @@ impl State {
 
     /// Execute the changes of one entry. If a change fails, the queue is broken, and the delegation ends.
     fn apply_changes(&mut self, entry: &Entry, changes: &[Change], queue: &mut Queue) {
-        // The changes may use the space that delegations have reserved in quotas. So the delegations are set aside
-        // meanwhile.
+        // The checks of quotas count the space that delegations have reserved as used. But that space is reserved for
+        // queued changes such as these. So the delegations are taken out of the state while the changes run.
         let active = std::mem::take(&mut self.delegations.active);
         let shares_before = self.delegations.shares.len();
         let executed = self.execute_changes(*entry, changes, queue);
         self.delegations.active = active;
 
+        // `shares` has got one item for each inode that the changes have created.
         let new_inodes = self.delegations.shares.len().saturating_sub(shares_before);
         self.update_delegation(entry.session, new_inodes);
         if let Err(defect) = executed {
@@ -73,20 +84,23 @@ impl State {
         if changes.len() > QUEUED_ITEMS_MAX {
             return Err(Defect::TooManyChanges);
         }
-        // The client chooses the times of its changes, and they may move the wall time up to `latest`. Each change
-        // needs a nanosecond of its own, even while the wall time is already ahead of the clock.
+        // The client chooses the times of its changes, and the state's wall time follows them, but only up to `latest`.
+        // That is a little after the leader's clock. If the wall time is further ahead already, `latest` still leaves a
+        // nanosecond for each change of a full queue, because each change needs a time of its own.
         let latest = queue.clock.after(CLOCK_AHEAD_NS_MAX).max(self.wall.after(QUEUE_CHANGES_MAX as u64));
-        // The one file that may get the index of this entry as its version.
+        // A changed file gets the index of this entry as its version, and no two files may have the same version. So
+        // all changes of the entry may give a new version to only one file, which is remembered here.
         let mut versioned_file = None;
 
         for change in changes {
             let Change { credentials, time, made, command } = change;
             self.check_change(entry.session, change, latest)?;
-            let number = if command.creates() { Some(queue.numbers.next().ok_or(Defect::Number)?) } else { None };
-            if *made != number.map(Ino) {
+            // `made` is the inode that the client has created with this change. It must have the next reserved number.
+            let expected = if command.creates() { Some(queue.numbers.next().ok_or(Defect::Number)?) } else { None };
+            if *made != expected.map(Ino) {
                 return Err(Defect::Number);
             }
-            if let Some(file) = self.versioned(command, *made) {
+            if let Some(file) = self.file_with_new_version(command, *made) {
                 if versioned_file.is_some_and(|first| first != file) {
                     return Err(Defect::SecondFile);
                 }
@@ -96,21 +110,24 @@ impl State {
             let as_queued = Entry { credentials: *credentials, wall: *time, made: *made, ..entry };
             self.execute(&as_queued, command).map_err(Defect::Failed)?;
 
+            // A new inode belongs to the delegation.
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
             if *time <= latest {
                 self.wall = self.wall.max(*time);
             }
+            // The body of the entry has the data of all changes, one after the other.
             entry.body_offset = entry.body_offset.saturating_add(command.body_length() as u32);
         }
         Ok(())
     }
 
-    /// Check that a change uses only inodes that its session holds, and that its time differs from their ctimes.
+    /// Check that a change may be queued, that it uses only inodes that its session has borrowed, and that its time
+    /// differs from their ctimes.
     ///
-    /// Older formats also demand that the time is after those ctimes, and not after `latest`. Newer formats do not: the
-    /// clock may have been set back since the change was queued, or since the last change of an inode, and that must
+    /// Older formats also demand that the time is after those ctimes, and not after `latest`. Newer formats do not,
+    /// because a clock may be set back: after the change was queued, or after the last change of an inode. That must
     /// not lose the change.
     fn check_change(&self, session: SessionId, change: &Change, latest: Timestamp) -> Result<(), Defect> {
         if !self.may_be_queued(&change.command) {
@@ -126,7 +143,7 @@ impl State {
                 return Err(Defect::Time);
             }
         }
-        // A time in the last possible second is refused, because a ctime could not rise from there.
+        // Newer formats refuse only a time in the last possible second, because a ctime could not rise from there.
         let is_late = if demands_order { change.time > latest } else { change.time.seconds == i64::MAX };
         if is_late || change.time.nanos >= NANOS_PER_SECOND {
             return Err(Defect::Time);
@@ -134,8 +151,10 @@ impl State {
         Ok(())
     }
 
-    /// Update a delegation after its queued changes: count the inodes that they have created, and recall the
-    /// delegations below each quota whose usage has reached the reserves.
+    /// Update a delegation after its queued changes, and count the inodes that they have created.
+    ///
+    /// The changes may have filled a quota so far that only reserved space is left: no further file fits. Then all
+    /// delegations below that quota are *recalled*, which asks their holders to return them.
     fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
         let nearly_full = delegation.quotas.iter().filter(|at| !self.quota_allows(**at, Total::file(1), Total::ZERO));
@@ -153,7 +172,8 @@ impl State {
         command.describe().operands.into_iter().flat_map(|operand| self.inodes_of(operand)).collect()
     }
 
-    /// The inodes that an operand stands for in this state.
+    /// The inodes that an operand of a command stands for in this state. A name stands for its directory and for the
+    /// inode at the name. `WithDirectories` stands for an inode and for the directories in which it has names.
     pub(super) fn inodes_of(&self, operand: Operand) -> impl Iterator<Item = Ino> + use<'_> {
         let (ino, name) = match operand {
             Operand::Name(parent, name) | Operand::CheckedName(parent, name) => (parent, Some(name)),
@@ -166,30 +186,37 @@ impl State {
             | Operand::Granted(ino) => (ino, None),
         };
         let at_name = name.and_then(|name| self.dentry(ino, name)).map(|dentry| dentry.ino);
-        let parents = matches!(operand, Operand::WithDirectories(_)).then(|| self.derived.parents(ino));
-        [ino].into_iter().chain(at_name).chain(parents.into_iter().flatten())
+        let parents = match operand {
+            Operand::WithDirectories(_) => Either::Left(self.derived.parents(ino)),
+            _ => Either::Right(std::iter::empty()),
+        };
+        [ino].into_iter().chain(at_name).chain(parents)
     }
 
     /// Whether a command may be queued in this state: the inodes that it uses must be enough to predict its result.
     pub(crate) fn may_be_queued(&self, command: &Command) -> bool {
         let Some(queueing) = command.queueing() else { return false };
         match queueing.exception {
+            // A rename must not move a directory: the shadow lacks the directories above, so it could not refuse a
+            // cycle.
             Some(Exception::Directory(at)) => {
                 self.dentry(at.parent, &at.name).is_none_or(|moved| self.directory(moved.ino).is_err())
             }
+            // A link must not give a file more names than a borrowed file may have.
             Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
-            // Only the client itself would suffer from queueing this command, so only its shadow checks the
-            // certificate.
+            // A client with a scoped certificate should not queue the creation of a file without a name, because its
+            // node would then not let it read that file. That harms only the client itself, so only its shadow checks.
             Some(Exception::ScopedCertificate) | None => true,
         }
     }
 
     /// The file that may get a new version from a queued command. `made` is the inode that the command creates.
-    pub(crate) fn versioned(&self, command: &Command, made: Option<Ino>) -> Option<Ino> {
+    pub(crate) fn file_with_new_version(&self, command: &Command, made: Option<Ino>) -> Option<Ino> {
         match command.queueing()?.versions {
             Versions::Nothing => None,
             Versions::NewFile => made,
             Versions::Content(ino) => Some(ino),
+            // A renamed file gets a new version only if it replaces another one.
             Versions::Replacement { from, to } => {
                 let replaces = self.dentry(to.parent, &to.name).is_some();
                 let moved = self.dentry(from.parent, &from.name)?;
@@ -199,11 +226,13 @@ impl State {
     }
 
     /// Whether a request renews its session. Every request does, unless other clients wait for the session's
-    /// delegation.
+    /// delegation. A holder must not keep them waiting just by staying alive, so then only these requests count:
     ///
-    /// Then the holder must make progress: the request must be the next entry of its queue. But one entry may take long
-    /// on a slow link, so other requests also count within [`COURTESY_NS`] of the last entry. A holder with a scoped
-    /// certificate cannot keep others waiting by any request.
+    /// * The next entry of the holder's queue, because it is progress.
+    /// * Any request within [`COURTESY_NS`] of the queue's last entry, because the next entry may take long on a slow
+    ///   link.
+    ///
+    /// If the holder has a scoped certificate (`within` is set), not even these count.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
             return true;

@@ -1,13 +1,15 @@
 //! Quotas: how much may be below a directory.
 //!
-//! A command that would exceed a quota is refused, on all mounts alike. What already exceeds a quota stays: then
-//! deleting, shrinking and overwriting still work, and only what grows is refused. With quotas on several directories
-//! above a file, each of them holds.
+//! A quota limits the number of names and bytes below a directory, at any depth. The state keeps both numbers up to
+//! date for each directory: its [`Total`]. A command that would take a total beyond its quota is refused, on all mounts
+//! alike. If several directories above a file have quotas, each of them holds.
 //!
-//! What counts: each name below the directory, and at each name of a file its bytes of data. Holes do not count, nor do
-//! files without a name. One file with names in two directories counts in both, because either name may remain when the
-//! other is deleted. If it counted only once, users could get around a quota by adding a name first and deleting the
-//! other one later.
+//! A total may exceed its quota already, as after the quota was lowered. Then nothing is deleted, and deleting,
+//! shrinking and overwriting still work. Only a command that makes the total grow is refused.
+//!
+//! Each name counts, and with each name of a file its bytes of data. Holes do not count, nor do files without a name.
+//! So a file with names in two directories counts in both, because either name may remain when the other is deleted. If
+//! the file counted only at its first name, a user could link it into a full directory, and then delete the first name.
 //!
 //! Cost: a write to a file updates the totals above each of its names. So while there are quotas, a file gets at most
 //! [`LINKS_WITH_QUOTAS_MAX`] names.
@@ -27,13 +29,15 @@ pub(crate) struct TotalChange {
 }
 
 impl State {
-    /// `user.keelfs.quota`
+    /// Set the quota of a directory, for `user.keelfs.quota`. Only root may. A quota without any limit removes the
+    /// quota.
     pub(super) fn set_quota(&mut self, entry: &Entry, ino: Ino, quota: Quota) -> Outcome {
         self.linked_directory(ino)?;
         if entry.credentials.uid != 0 {
             return Err(Refusal::NotPermitted);
         }
         self.put_quota(ino, quota.is_limited().then_some(quota));
+        // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
@@ -59,12 +63,12 @@ impl State {
 
     /// Whether the directory's own quota allows this change below the directory.
     pub(super) fn quota_allows(&self, directory: Ino, added: Total, removed: Total) -> bool {
-        self.keeps_quota(directory, self.derived.total(directory), added, removed)
+        self.quota_allows_with_usage(directory, self.derived.total(directory), added, removed)
     }
 
-    /// As [`State::quota_allows`], for a directory whose total is `used` before the change. The reserves of delegations
-    /// count as used too.
-    pub(super) fn keeps_quota(&self, directory: Ino, used: Total, added: Total, removed: Total) -> bool {
+    /// As [`State::quota_allows`], for a directory whose total is `used` before the change. Mounts with write-behind
+    /// reserve space in quotas for their queued changes, and that space counts as used too.
+    pub(super) fn quota_allows_with_usage(&self, directory: Ino, used: Total, added: Total, removed: Total) -> bool {
         let Some(quota) = self.quotas.get(&directory) else { return true };
         let taken = used.plus(self.reserved(directory));
         fits(quota.bytes, taken.bytes, added.bytes, removed.bytes)
@@ -72,12 +76,12 @@ impl State {
     }
 
     /// Check that quotas allow a new name in a directory. `added` is the name with its data.
-    pub(super) fn check_new_name(&self, directory: Ino, added: Total) -> Result<(), Refusal> {
+    pub(super) fn check_quotas_for_name(&self, directory: Ino, added: Total) -> Result<(), Refusal> {
         self.check_quotas(&[TotalChange { directory, added, removed: Total::ZERO }])
     }
 
     /// Check that quotas allow `added` bytes of data in a file, in place of `removed` bytes.
-    pub(super) fn check_data(&self, ino: Ino, added: u64, removed: u64) -> Result<(), Refusal> {
+    pub(super) fn check_quotas_for_data(&self, ino: Ino, added: u64, removed: u64) -> Result<(), Refusal> {
         if !self.has_quotas() || added <= removed {
             return Ok(());
         }
@@ -93,7 +97,7 @@ impl State {
 
     /// Check that quotas allow a rename of `moved` from the directory `from` to the directory `to`. `replaced` is the
     /// inode at the new name, if any.
-    pub(super) fn check_move(
+    pub(super) fn check_quotas_for_rename(
         &self,
         mode: RenameMode,
         from: Ino,
@@ -104,8 +108,10 @@ impl State {
         if !self.has_quotas() {
             return Ok(());
         }
+        // The weight of an inode is what one of its names adds to a total: the name, its data, and everything below it.
         let moved_total = self.weight(moved);
         let replaced_total = replaced.map_or(Total::ZERO, |ino| self.weight(ino));
+        // What is at the old name afterwards. A whiteout is a device file that overlayfs reads as a deleted name.
         let left_behind = match mode {
             RenameMode::Exchange => replaced_total,
             RenameMode::Whiteout => Total::file(0),

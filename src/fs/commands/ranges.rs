@@ -3,9 +3,9 @@
 //! A copy gives the target extents that refer to the same bodies as those of the source. `fallocate` removes extents,
 //! or gives them other offsets.
 //!
-//! Space is not reserved. Holes need none, and every later write needs new space in the log anyway. The modes that only
-//! reserve space therefore change at most the size, and `allocated` shows this. They fail if a quota has no space for
-//! the range.
+//! `fallocate` reserves no space here: every later write needs new space in the log anyway. So the modes that should
+//! reserve space (`Extend` and `KeepSize`) change at most the size, and the range stays a hole. They still fail if a
+//! quota has no space for the range.
 //!
 //! Difference from ext4: collapsing and inserting ranges needs no alignment, because there are no blocks.
 
@@ -19,7 +19,7 @@ use keelfs_base::limits::COPY_EXTENTS_MAX;
 #[derive(PartialEq)]
 pub(super) enum QuotaCheck {
     Enforce,
-    /// Quotas count the copy, but do not refuse it.
+    /// Quotas count the copy, but do not refuse it. A restore copies in this way.
     Skip,
 }
 
@@ -31,6 +31,7 @@ pub(super) struct FilePosition {
 }
 
 impl State {
+    /// Execute `fallocate(2)`.
     pub(crate) fn allocate(
         &mut self,
         entry: &Entry,
@@ -45,20 +46,22 @@ impl State {
         }
         let end = checked_end(offset, length)?;
         if matches!(mode, AllocateMode::Extend | AllocateMode::KeepSize) {
-            self.check_range(ino, offset..end, length)?;
+            self.check_quotas_for_range(ino, offset..end, length)?;
         }
 
         match mode {
             AllocateMode::Extend if end > size => self.resize(entry, ino, end),
-            AllocateMode::Extend | AllocateMode::KeepSize => self.prepare_write(entry, ino),
+            AllocateMode::Extend | AllocateMode::KeepSize => self.drop_privileges_as_by_write(entry, ino),
             AllocateMode::PunchHole | AllocateMode::ZeroRange { keep_size: true } => {
                 self.zero(entry, ino, offset, end, size);
             }
             AllocateMode::ZeroRange { keep_size: false } => self.zero(entry, ino, offset, end, size.max(end)),
+            // As on Linux, a collapsed range must end before the end of the file, and an inserted one begin before it.
             AllocateMode::Collapse if end >= size => return Err(Refusal::Invalid),
             AllocateMode::Collapse => self.collapse(entry, ino, offset, end),
             AllocateMode::Insert if offset >= size => return Err(Refusal::Invalid),
             AllocateMode::Insert => {
+                // The file grows by `length`, and must not become too large.
                 checked_end(size, length)?;
                 self.insert(entry, ino, offset, length);
             }
@@ -93,7 +96,7 @@ impl State {
     }
 
     /// Copy up to `length` bytes by sharing extents. Holes remain holes. Stops at the end of the source and after
-    /// [`COPY_EXTENTS_MAX`] extents.
+    /// [`COPY_EXTENTS_MAX`] extents, and replies with the number of bytes copied.
     pub(super) fn copy_range(
         &mut self,
         entry: &Entry,
@@ -102,7 +105,7 @@ impl State {
         length: u64,
         quota_check: QuotaCheck,
     ) -> Outcome {
-        // The source may be in a snapshot.
+        // The source may be in a snapshot. Its inode number then also identifies the snapshot, and `live` strips that.
         let source_tree = self.tree_of(from.ino)?;
         let source = from.ino.live();
         let available = source_tree.file(source)?.size().saturating_sub(from.offset);
@@ -123,14 +126,16 @@ impl State {
         let end = to.offset.saturating_add(copied);
         let data_bytes = shared.iter().fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
         if quota_check == QuotaCheck::Enforce {
-            self.check_range(to.ino, to.offset..end, data_bytes)?;
+            self.check_quotas_for_range(to.ino, to.offset..end, data_bytes)?;
         }
 
-        // A complete copy must have the fingerprint of its source, so an empty target takes over the source's
-        // correction.
+        // A copy is recognized by its fingerprint: the hash of its extents, plus a *correction* if the file was
+        // defragmented. A complete copy must have the fingerprint of its source, so a target without data takes over
+        // the source's correction.
         if self.file(to.ino)?.allocated() == 0 {
             self.corrections.set(to.ino, correction);
         }
+        // The estimate of the snapshots' memory needs the number of copied extents.
         self.snapshots.note_shared(shared.len());
         self.update_content(entry, to.ino, |state, size| {
             state.punch_hole(to.ino, to.offset, end);
@@ -143,7 +148,8 @@ impl State {
     }
 
     /// The first [`COPY_EXTENTS_MAX`] extents in a range of a file, each with its distance from the start of the range.
-    /// Also returns how many bytes of the range are done with these extents, holes included.
+    /// Also returns how many bytes of the range these extents and the holes around them cover: up to the first extent
+    /// that is left out, or else the whole `length`.
     fn extents_to_share(&self, ino: Ino, offset: u64, length: u64) -> (Vec<(u64, Extent)>, u64) {
         let mut parts = self.clipped_extents(ino, offset, offset.saturating_add(length));
         let distance = |start: u64| start.saturating_sub(offset);

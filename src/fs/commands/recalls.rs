@@ -1,10 +1,17 @@
 //! Recalls: how a command gets at an inode that a client has borrowed.
 //!
-//! For example, mount A has borrowed a file, and mount B sends a `Write` to that file. The state machine refuses the
-//! write as `Delegated`, and marks A's delegation as recalled. A sends the rest of its queue, and returns the
-//! delegation. B's request waits in its node meanwhile, and is executed when it arrives again.
+//! For example, mount A has borrowed a file for write-behind, and mount B sends a `Write` to that file. The state
+//! machine refuses the write as `Delegated`, and marks A's delegation as *recalled*. A, the *holder*, sends the rest of
+//! its queued changes, and returns the delegation. B's request waits in its node meanwhile, and is executed when it
+//! arrives again.
 //!
-//! The [courtesy](super::courtesy) of an overdue mount is recalled in the same way.
+//! A [`Blocked`] describes one recall: the delegation, whose id is a log index, and the [`Cause`]. Usually a client
+//! waits for the recall. Then the delegation is *awaited*, and a holder that stays silent loses it. If the cause is the
+//! stop of a node or an expiry, no client waits, and a silent holder keeps its delegation.
+//!
+//! A silent mount without a delegation may be in the way too, by its locks: its session is extended, as a
+//! [courtesy](super::courtesy), while nobody needs them. A courtesy is recalled like a delegation. Its id in a
+//! `Blocked` is the id of the session, which is a log index too.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -17,30 +24,34 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// An expiry waits so long before it recalls a delegation, so that one recall serves many files.
+/// An expiry waits this long after its deadline before it recalls a delegation, so that one recall serves many files.
 const EXPIRY_RECALL_DELAY_NS: u64 = 400_000_000;
 /// An expiry is late if its deadline has passed by more than this.
 const LATE_EXPIRY_NS: u64 = 2_000_000_000;
 
 impl State {
-    /// Whether a client waits for the end of this delegation, or of the courtesy with this id. `None` if the delegation
-    /// has ended, or has not begun in this state.
+    /// Whether a client waits for the end of the delegation or the courtesy with this id. `None` if this state has
+    /// neither: it has ended, or has not begun yet.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
         match self.delegations.find(delegation) {
             Some((_, found)) => Some(found.is_awaited()),
-            None => Some(self.courtesy_in_use(SessionId(delegation.0))? == Courtesy::Withdrawn),
+            None => {
+                let courtesy = self.courtesy_in_use(SessionId(delegation.0))?;
+                Some(courtesy == Courtesy::Withdrawn)
+            }
         }
     }
 
-    /// The delegations that have this inode, or something below it.
+    /// A recall with this cause for each delegation that has borrowed this inode, or something below it.
     pub fn delegations_below(&self, ino: Ino, cause: Cause) -> Vec<Blocked> {
+        // A session has a share in each inode that it has borrowed, and in each directory above these.
         let is_below = |session| ino == Ino::ROOT || self.delegations.shares.contains(&(ino, session));
         let below = self.delegations.active.iter().filter(|(session, _)| is_below(**session));
         below.map(|(_, delegation)| Blocked { delegation: delegation.id, cause }).collect()
     }
 
-    /// Mark a delegation as recalled, or withdraw the courtesy with this id. If a client already waits for the
-    /// delegation, the earlier cause stays.
+    /// Mark a delegation as recalled, or withdraw the courtesy with this id. An id names only one of the two, so both
+    /// are tried. If a client already waits for the delegation, the earlier cause stays.
     pub(super) fn recall(&mut self, Blocked { delegation, cause }: Blocked) {
         if let Some((session, found)) = self.delegations.find(delegation).filter(|(_, found)| !found.is_awaited()) {
             self.delegations.active.insert(session, Delegation { recalled: Some(cause), ..found.clone() });
@@ -63,24 +74,26 @@ impl State {
         if !self.has_delegations() {
             return Vec::new();
         }
-        // Some commands conflict with more than their operands.
+        // First the commands that conflict with more than their *operands*, the inodes and names that they mention.
         let mut found = match command {
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
             Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
-            // The command may end a folder for temporary files. Queued files below the folder were created before that
-            // end, so they must arrive first.
+            // After this command, the directory may no longer be a folder for temporary files. Files that are queued
+            // below it were created while it still was one, so they must arrive first.
             Command::SetDefaultTtl { ino, .. } if self.is_folder(*ino) => {
                 self.delegations_below(*ino, Cause::Inode(*ino))
             }
-            // No quota refuses these steps, so they could use up the reserve of a delegation.
+            // A delegation reserves space in the quotas above its inodes. Quotas do not refuse the steps that build a
+            // restored tree, so these could use up that space.
             Command::Restore(_) => self.reserves_above(command),
             _ => Vec::new(),
         };
 
         let blocked_by_holder = |ino| self.delegations.blocked(self.delegations.holder(ino)?, Cause::Inode(ino));
         for operand in command.describe().operands {
-            // The inode below which nothing may be borrowed either.
+            // The inodes of an operand must not be borrowed. For some operands, neither may anything below `subtree`.
             let subtree = match operand {
+                // Releasing an orphan, reporting a closed file and asking for a grant never wait for a holder.
                 Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => continue,
                 Operand::Tree(ino) => Some(ino),
                 Operand::Name(parent, name) => self.dentry(parent, name).map(|dentry| dentry.ino),
@@ -100,19 +113,23 @@ impl State {
         found
     }
 
-    /// Whether the command is an expiry that recalls with [`Cause::Expiry`], and so does not count as a waiting client.
-    /// The holder may then borrow again at once, and loses nothing while it is silent.
+    /// Whether the command is an expiry that does not count as a waiting client, and so recalls with [`Cause::Expiry`].
+    /// After such a recall, the holder may borrow again at once, and loses nothing while it is silent.
     ///
-    /// The expiry of a temporary file can always wait. But a deadline that was set on the file itself may guard a
-    /// secret, so such an expiry counts as a waiting client once it is late.
+    /// The expiry of a file in a folder for temporary files can always wait. But a deadline that a program has set on
+    /// the file itself may be meant to remove a secret in time. So that expiry counts as a waiting client once it is
+    /// late.
     fn is_expiry_that_can_wait(&self, command: &Command) -> bool {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
         self.format >= UNCHANGED_FORMAT && (!is_late || self.inodes.get(ino).is_some_and(Inode::expires_inside))
     }
 
-    /// The expiries that a leader should propose. Each of them either takes effect, or recalls a further delegation.
+    /// The expiries that a leader should propose now. The expiry of a borrowed inode is refused, and only recalls the
+    /// delegation. To save entries, such an expiry is listed only if its recall is not made already, and is not made by
+    /// an earlier expiry in the list.
     pub(super) fn due_expiries(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
+        // The delegations that the expiries listed so far will recall.
         let mut recalled = BTreeSet::new();
         let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
         expired.filter(|(_, ino)| !self.waits_for_unlock(*ino)).filter_map(move |&(deadline, ino)| {
@@ -139,8 +156,9 @@ impl State {
         if cause == Cause::Expiry { found.recalled.is_none() } else { !found.is_awaited() }
     }
 
-    /// The delegations whose reserves may be the reason why a quota has refused this command.
+    /// If a quota has refused this command, the delegations whose reserved space may be the reason. Otherwise none.
     pub(super) fn reserves_in_the_way(&self, command: &Command, outcome: &Outcome) -> Vec<Blocked> {
+        // A transaction reports the refusal of one of its steps in the reply `Aborted`.
         let (Err(why) | Ok(Reply::Aborted { why, .. })) = outcome else { return Vec::new() };
         if *why == Refusal::QuotaExceeded && self.has_delegations() { self.reserves_above(command) } else { Vec::new() }
     }

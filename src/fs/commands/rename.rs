@@ -1,30 +1,54 @@
-//! `renameat2(2)`, with the precondition of `user.keelfs.replace-if`.
+//! `renameat2(2)`, in its four modes: `Replace`, `NoReplace`, `Exchange`, and `Whiteout`, which leaves a marker for
+//! overlayfs at the old name.
 //!
-//! Versions: an inode that replaces another gets the index of the rename as its version. The version at a name thus
-//! never falls while there is a file; otherwise a reader that saw version 40 of /f could later see version 30 and take
-//! it for older content. If two inodes are exchanged, only the one with the lower version gets a new one. No two files
-//! ever have the same version (I18), so the expected version of a `cas` identifies one content, wherever it was moved.
+//! A program can make a rename conditional. It sets `user.keelfs.replace-if` on the file to a version, and the file's
+//! next rename then succeeds only if it replaces a file with that version.
+//!
+//! The version at a name must never fall. Otherwise a reader that saw version 40 of `/f` could later see version 30,
+//! and take the newer content for the older one. So an inode that replaces another gets the index of the rename as its
+//! version. If two inodes are exchanged, only the one with the lower version gets a new one, because no two files may
+//! have the same version. That rule lets the expected version of a compare-and-swap identify one content, wherever the
+//! file was moved.
 
 use super::names::RequestedMode;
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::{Entry, State};
 use crate::{EventKind, Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 
-/// The format since which a directory knows when it was moved ([`Inode::moved`]).
+/// From this format on, a directory records when it was moved ([`Inode::moved`]), so that an incremental backup can
+/// save everything below it.
 pub(crate) const MOVES_FORMAT: u32 = 5;
 /// What overlayfs reads as a deleted name. Its mode is 0.
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
-/// The inodes that the proposer of a rename saw at the two names. `None` skips the comparison.
+/// What the client saw at the two names before it sent the rename. The rename is refused if that has changed.
 #[derive(Clone, Copy)]
 pub(crate) struct SeenInodes {
-    pub moved: Option<Ino>,
-    /// `Some(None)`: the new name was free.
-    pub replaced: Option<Option<Ino>>,
+    /// The inode at the old name. `None` skips the comparison.
+    moved: Option<Ino>,
+    target: SeenTarget,
+}
+
+/// What the client saw at the new name.
+#[derive(Clone, Copy)]
+enum SeenTarget {
+    Unchecked,
+    Free,
+    Inode(Ino),
 }
 
 impl SeenInodes {
-    pub(super) const UNCHECKED: SeenInodes = SeenInodes { moved: None, replaced: None };
+    pub(super) const UNCHECKED: SeenInodes = SeenInodes { moved: None, target: SeenTarget::Unchecked };
+
+    /// Decode the fields of [`Command::Rename`](crate::Command::Rename) with these names.
+    pub(super) fn from_command(moved: Option<Ino>, replaced: Option<Option<Ino>>) -> SeenInodes {
+        let target = match replaced {
+            None => SeenTarget::Unchecked,
+            Some(None) => SeenTarget::Free,
+            Some(Some(ino)) => SeenTarget::Inode(ino),
+        };
+        SeenInodes { moved, target }
+    }
 }
 
 /// A rename whose names have been looked up.
@@ -39,7 +63,7 @@ struct Move<'a> {
 }
 
 impl State {
-    /// Returns the attributes of the moved inode.
+    /// Check and execute a rename. Returns the attributes of the moved inode.
     pub(crate) fn rename(
         &mut self,
         entry: &Entry,
@@ -48,10 +72,16 @@ impl State {
         mode: RenameMode,
         seen: SeenInodes,
     ) -> Outcome {
+        // `moved` and `replaced` are the numbers of the two inodes, and `source` and `target` are these inodes.
         let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.moved)?;
         self.linked_directory(to.parent)?;
         let replaced = self.dentry(to.parent, &to.name).map(|dentry| dentry.ino);
-        if seen.replaced.is_some_and(|expected| expected != replaced) {
+        let is_as_seen = match seen.target {
+            SeenTarget::Unchecked => true,
+            SeenTarget::Free => replaced.is_none(),
+            SeenTarget::Inode(ino) => replaced == Some(ino),
+        };
+        if !is_as_seen {
             return Err(target_changed(mode, replaced));
         }
         let target = replaced.map(|ino| self.inode(ino)).transpose()?;
@@ -67,7 +97,9 @@ impl State {
             return Err(Refusal::NotEmpty);
         }
         check_replace_if(source, target)?;
-        self.check_move(mode, from.parent, to.parent, moved, replaced)?;
+        self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
+        // The new file of `keelfs update --rename` has further checks. They come last, because they also change the
+        // file.
         if self.is_draft(&from.name, source) {
             self.end_draft(moved, replaced)?;
         }
@@ -107,17 +139,20 @@ impl State {
     /// Give the moved inode its new name, in place of the replaced inode. If a whiteout is to take the old name,
     /// `whiteout_in` is the inode of the old directory.
     fn relink(&mut self, entry: &Entry, Move { from, to, moved, replaced }: Move, whiteout_in: Option<Inode>) {
+        // For the event that watchers get: the replaced inode, if it loses its last name.
         let deleted = replaced.filter(|ino| self.has_one_name(*ino));
         let has_whiteout = whiteout_in.is_some();
-        // An editor saves a file by replacing it with a new one. In a folder for temporary files, that must not make a
-        // permanent file temporary.
-        if replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside())) {
+        // An editor saves a file by replacing it with a new one. In a folder for temporary files, the new file has got
+        // a deadline from the folder. If the old file had no such deadline, saving it must not make it temporary.
+        let replaces_permanent = replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside()));
+        if replaces_permanent {
             self.end_folder_deadline(moved);
         }
 
         match whiteout_in {
             Some(directory) => {
-                let ino = self.create_unlinked(entry, from.parent, &directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
+                let ino =
+                    self.create_before_naming(entry, from.parent, &directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
                 self.replace_dentry(entry, from.parent, &from.name, ino);
             }
             None => self.remove_name(entry, from.parent, &from.name),
@@ -129,15 +164,15 @@ impl State {
             }
             None => self.add_name(entry, to.parent, &to.name, moved),
         }
-        self.after_move(entry, moved, from.parent, to.parent);
+        self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
         let gets_new_version = replaced.is_some();
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, gets_new_version));
 
         if let Some(old_site) = self.event_site(from.parent, &from.name) {
-            self.record_with_deleted(EventKind::Rename { from: old_site }, to.parent, &to.name, moved, deleted);
+            self.record_event_with_deleted(EventKind::Rename { from: old_site }, to.parent, &to.name, moved, deleted);
         }
         if has_whiteout && let Some(whiteout) = self.dentry(from.parent, &from.name) {
-            self.record_at(EventKind::Create, from.parent, &from.name, whiteout.ino);
+            self.record_event_at(EventKind::Create, from.parent, &from.name, whiteout.ino);
         }
     }
 
@@ -145,13 +180,14 @@ impl State {
     fn exchange(&mut self, entry: &Entry, Move { from, to, moved, .. }: Move, other: Ino) {
         self.replace_dentry(entry, to.parent, &to.name, moved);
         self.replace_dentry(entry, from.parent, &from.name, other);
-        self.after_move(entry, moved, from.parent, to.parent);
-        self.after_move(entry, other, to.parent, from.parent);
+        self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
+        self.end_deadlines_if_moved_out(entry, other, to.parent, from.parent);
 
         // The inode with the lower version gets a new one, so that the version falls at neither name.
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older));
+        // `other` is updated like `moved`, except that it keeps its `replace-if`, which this rename has not checked.
         self.update_metadata(entry, other, |inode| {
             if entry.format >= MOVES_FORMAT && inode.is_directory() {
                 inode.mark_moved(entry.index);
@@ -161,14 +197,14 @@ impl State {
             }
         });
 
-        // If one of the inodes is a directory, both events name it: below one name a subtree has appeared, and below
-        // the other name a subtree is gone.
+        // Watchers are told to rescan both names. If one of the inodes is a directory, both events name that directory,
+        // because both concern a whole subtree: it has appeared below one name, and is gone below the other.
         let directory = [moved, other].into_iter().find(|ino| self.directory(*ino).is_ok());
-        self.record_at(EventKind::Rescan, from.parent, &from.name, directory.unwrap_or(other));
-        self.record_at(EventKind::Rescan, to.parent, &to.name, directory.unwrap_or(moved));
+        self.record_event_at(EventKind::Rescan, from.parent, &from.name, directory.unwrap_or(other));
+        self.record_event_at(EventKind::Rescan, to.parent, &to.name, directory.unwrap_or(moved));
     }
 
-    /// `user.keelfs.replace-if`; `None` clears it.
+    /// Set the precondition of the inode's next rename, for `user.keelfs.replace-if`. `None` clears it.
     pub(super) fn set_replace_if(&mut self, entry: &Entry, ino: Ino, version: Option<LogIndex>) -> Outcome {
         if self.inode(ino)?.is_directory() {
             return Err(Refusal::IsDirectory);
@@ -185,7 +221,8 @@ impl RenameMode {
     }
 }
 
-/// The refusal if the target name refers to another inode than the proposer saw. An exchange needs an existing target.
+/// The refusal if the new name is not as the client saw it. `Raced` tells the client to look again, and retry. But an
+/// exchange whose target is gone fails for good.
 fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     match replaced {
         None if mode == RenameMode::Exchange => Refusal::NoSuchName,
@@ -220,7 +257,7 @@ fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusa
     }
 }
 
-/// Update the moved inode.
+/// Update the moved inode: record the move of a directory, or clear the precondition of any other inode.
 fn finish_move(inode: &mut Inode, entry: &Entry, gets_new_version: bool) {
     if entry.format >= MOVES_FORMAT && inode.is_directory() {
         inode.mark_moved(entry.index);

@@ -1,9 +1,15 @@
-//! The steps of a restore: it builds a tree below a hidden directory, and then makes the tree visible.
-//! `interface/restore.rs` explains the steps, and their fields `directory`, `name` and `inner`.
+//! The steps of a restore, which only root may send.
 //!
-//! A tree may hold what the rules for new writes refuse: more than a quota that was lowered, or a file with more names
-//! than quotas allow. And the new tree needs its space beside the one that it replaces. So quotas refuse none of the
-//! steps that build the tree. They can refuse the step that makes the tree visible, by its result.
+//! Programs must not see half a tree. So the client first builds the tree below a hidden directory, with the steps
+//! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible: `Rename` or `Replace` gives it its
+//! final name, and `Exchange` or `Merge` moves its entries into the directory that contains it. In a last step, `inner`
+//! is the hidden directory (or a single hidden file), which has the name `name` in `directory`.
+//!
+//! Quotas refuse none of the steps that build the tree, for two reasons. The new tree needs its space beside the one
+//! that it replaces. And a saved tree may hold what new writes could not create: more than a quota that was lowered
+//! since, or a file with more names than are allowed while there are quotas. Only the last step checks the quotas, as
+//! if the old tree were deleted already. It compares them with *totals*: the numbers of names and bytes below a
+//! directory.
 
 use super::contents::checked_end;
 use super::names::{RequestedMode, inode_kind};
@@ -35,10 +41,12 @@ impl State {
                 self.add_link(entry, *ino, *parent, name)
             }
             RestoreStep::Copy { from, to, offset } => {
+                // The file has its saved mtime already, which the copy must not change.
                 let mtime = self.file(*to)?.mtime;
                 let source = FilePosition { ino: *from, offset: *offset };
                 let target = FilePosition { ino: *to, offset: *offset };
-                let copied = self.copy_range(entry, source, target, u64::MAX, QuotaCheck::Skip)?;
+                let up_to_the_end = u64::MAX;
+                let copied = self.copy_range(entry, source, target, up_to_the_end, QuotaCheck::Skip)?;
                 self.update_inode(*to, |inode| inode.mtime = mtime);
                 Ok(copied)
             }
@@ -58,6 +66,8 @@ impl State {
         }
     }
 
+    /// Create an inode with the attributes in `changes`. A file gets the body of the entry, of `length` bytes, as its
+    /// content.
     fn restore_inode(
         &mut self,
         entry: &Entry,
@@ -78,7 +88,8 @@ impl State {
         changes.check()?;
 
         let ino = self.create(entry, parent, &directory, name, kind, RequestedMode::NO_PERMISSIONS);
-        // A restored inode has only the deadline that was saved with it.
+        // In a folder for temporary files, `create` has given the inode a deadline. But a restored inode must have only
+        // the deadline that was saved with it, which the client sets later.
         self.end_folder_deadline(ino);
         self.put_data(entry, ino, 0, length);
         self.set_attributes(entry, ino, changes)
@@ -96,6 +107,7 @@ impl State {
     ) -> Outcome {
         self.lookup_expected(directory, name, Some(inner))?;
         let replaced = self.dentry(directory, to).filter(|_| mode == RenameMode::Replace);
+        // The weight of an inode is what it adds to a total: its name, its data, and everything below it.
         let old = replaced.map_or(Total::ZERO, |dentry| self.weight(dentry.ino));
         self.check_final_quotas(directory, self.weight(inner), old, Total::ZERO)?;
 
@@ -103,7 +115,8 @@ impl State {
         self.rename(entry, &location(name), &location(to), mode, SeenInodes::UNCHECKED)
     }
 
-    /// Make the entries of the hidden directory `inner` visible, by exchanging them with those of `outer`.
+    /// Make the entries of the hidden directory `inner` visible, by exchanging them with those of `outer`, the
+    /// directory that contains it. `quota` is the new quota of `outer`; with `None`, the old quota stays.
     fn exchange_restored(
         &mut self,
         entry: &Entry,
@@ -119,7 +132,7 @@ impl State {
         if let Some(lowest) = lowest_checked {
             let new = self.derived.total(inner);
             let old = self.total_beside(outer, inner);
-            // The hidden directory is deleted afterwards, with the old entries.
+            // The client deletes the hidden directory afterwards, with the old entries. So its own name does not count.
             let hidden_name = Total::file(0);
             self.check_final_quotas(lowest, new, old, hidden_name)?;
         }
@@ -136,15 +149,16 @@ impl State {
     fn check_final_quotas(&self, lowest: Ino, new: Total, old: Total, temporary: Total) -> Result<(), Refusal> {
         for directory in self.derived.upwards(lowest) {
             let before_restore = self.derived.total(directory).minus(new).minus(temporary);
-            if !self.keeps_quota(directory, before_restore, new, old) {
+            if !self.quota_allows_with_usage(directory, before_restore, new, old) {
                 return Err(Refusal::QuotaExceeded);
             }
         }
         Ok(())
     }
 
-    /// Whether each quota at or above this directory is used by at most twice its limit. That leaves space for an old
-    /// tree and a new one.
+    /// Whether the usage of each quota at or above this directory is at most twice its limit, which leaves space for an
+    /// old tree and a new one. A node lets a client with a scoped certificate build a restored tree only while this
+    /// holds, because that client could otherwise use any amount of space.
     pub(crate) fn is_within_twice_the_quotas(&self, directory: Ino) -> bool {
         let holds = |limit: Option<u64>, used| limit.is_none_or(|limit| used <= limit.saturating_mul(2));
         self.derived.upwards(directory).all(|above| {

@@ -6,6 +6,10 @@
 //!
 //! That is safe because bodies never change. Wherever the file still refers to the bytes that the leader has read, it
 //! may refer to their copy instead. All other ranges were changed meanwhile, and stay as they are.
+//!
+//! A file that was restored from a snapshot is recognized as a copy by its *fingerprint*: the sum of the hashes of its
+//! extents. A rewrite changes the extents but not the content, so it must not change the fingerprint. Therefore each
+//! rewritten file has a *correction*, a number that is added to the sum, and makes up for what rewrites have changed.
 
 use crate::state::hash::hash_of;
 use crate::state::records::Extent;
@@ -14,11 +18,15 @@ use crate::{CopiedExtent, Ino, Outcome, Reply, Rewrite};
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
+    /// Execute a rewrite. `extents` are the extents as the leader has read them, and the body of the entry has their
+    /// bytes, one after the other.
     pub(super) fn rewrite(&mut self, entry: &Entry, Rewrite { ino, extents }: &Rewrite) -> Outcome {
         // The new extents, each with its offset in the file.
         let mut moved: Vec<(u64, Extent)> = Vec::new();
         let mut body_offset = 0_u32;
         for copied in extents {
+            // The copy of the whole extent in the new body. The file gets only those parts of it that are still
+            // current.
             let copy = Extent { length: copied.length, index: entry.index, offset: body_offset };
             for (from, to) in self.unchanged_ranges(*ino, *copied) {
                 if let Some((start, part)) = copy.clip(copied.start, from, to) {
@@ -39,15 +47,19 @@ impl State {
         let read = Extent { length: copied.length, index: copied.index, offset: copied.offset };
         self.clipped_extents(ino, copied.start, copied.end()).filter_map(move |(from, current)| {
             let to = current.end(from);
+            // The range is unchanged if the extent that was read, cut to this range, is the current extent.
             let is_unchanged = read.clip(copied.start, from, to) == Some((from, current));
-            (is_unchanged || bugs::is_enabled(Bug::RewriteOvertakesWrite)).then_some((from, to))
+            // A deliberate bug, which the simulation must find: the rewrite undoes the writes since the leader's read.
+            let skips_check = bugs::is_enabled(Bug::RewriteOvertakesWrite);
+            (is_unchanged || skips_check).then_some((from, to))
         })
     }
 
     /// Put a new extent in place of the old ones, and adjust the correction so that the file keeps its fingerprint.
     fn move_range(&mut self, ino: Ino, start: u64, extent: Extent) {
         let end = extent.end(start);
-        // The hash covers one more byte on each side, because the extents there may be cut.
+        // An old extent that reaches beyond the range is cut, and its remainder has a new hash. One more byte on each
+        // side includes these remainders.
         let hash_around = |state: &State| state.hash_of_extents(ino, start.saturating_sub(1), end.saturating_add(1));
 
         let before = hash_around(self);
@@ -59,11 +71,8 @@ impl State {
         self.corrections.insert(ino, correction);
     }
 
-    /// A hash that is equal for a file and its copy, even after either was rewritten. Files with other data have other
-    /// values.
-    ///
-    /// The fingerprint is the sum of the hashes of the extents, plus the *correction* of the file: what rewrites have
-    /// taken from that sum.
+    /// The fingerprint of a file: a hash that is equal for a file and its copy, even after either was rewritten. Files
+    /// with other data have other values.
     pub(crate) fn data_fingerprint(&self, ino: Ino) -> u128 {
         self.hash_of_extents(ino, 0, u64::MAX).wrapping_add(self.correction(ino))
     }
@@ -72,6 +81,7 @@ impl State {
         self.corrections.get(&ino).copied().unwrap_or(0)
     }
 
+    /// The sum of the hashes of the whole extents that overlap `from..to`.
     fn hash_of_extents(&self, ino: Ino, from: u64, to: u64) -> u128 {
         self.extents_within(ino, from, to).map(|extent| hash_of(&extent)).fold(0, u128::wrapping_add)
     }

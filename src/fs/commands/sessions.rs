@@ -1,9 +1,14 @@
 //! Client sessions.
 //!
-//! Every request renews its session. The time since the last request is measured in cluster time. Only an `EndSession`
-//! of the leader ends a silent session, and apply checks it again. For example, the leader proposes the end of a
-//! session, but a request of the client enters the log first: then the session continues. When a session ends, its
-//! locks, its holds on orphans and its ephemeral files are removed.
+//! A request renews its session. A session that stays silent for its lifetime, in cluster time, is due to end. But it
+//! ends only by an `EndSession` that the leader proposes, and each node checks again when it applies that entry. For
+//! example, the leader proposes the end of a session, but a request of the client enters the log first: then the
+//! session continues. When a session ends, its locks and its ephemeral files are removed, and it no longer keeps
+//! orphans.
+//!
+//! The state keeps the reply to each request of a session, so that a repeated request is not executed again. Each
+//! request also carries `first_outstanding`, the lowest sequence number whose reply the client still needs. The replies
+//! below that number are deleted. `Session::kept` counts the others.
 //!
 //! The replies of a mount outlast the expiry of its session. So a call that has waited through an outage still learns
 //! whether it was executed.
@@ -43,8 +48,10 @@ impl State {
     /// session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
+        // The one exception: while other clients wait for the session's delegation, not every request renews it.
         if self.renews(request) {
             session.last_seen = entry.now;
+            // The mount is no longer silent, so its session may again outlive its lifetime in a later outage.
             self.restore_courtesy(request.session);
         }
         session.first_outstanding = session.first_outstanding.max(request.first_outstanding);
@@ -66,12 +73,15 @@ impl State {
     /// Keep the result of a request in case it arrives again. Does nothing if the request has ended the session.
     pub(crate) fn keep_reply(&mut self, id: SessionId, sequence: Sequence, outcome: &Outcome) {
         let Some(mut session) = self.sessions.get(&id).cloned() else { return };
-        if self.replies.insert((id, sequence), outcome.clone()).is_none() {
+        let is_new = self.replies.insert((id, sequence), outcome.clone()).is_none();
+        if is_new {
             session.kept = session.kept.saturating_add(1);
             self.put_session(id, session);
         }
     }
 
+    /// Execute `KeepAlive`. The session is renewed already, as by any request. `closed` are the orphans that the client
+    /// does not have open.
     pub(super) fn keep_alive(&mut self, entry: &Entry, closed: &[Ino]) -> Outcome {
         for ino in closed {
             self.release_hold(entry.session, *ino);
@@ -79,6 +89,7 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// Set how long the session of this entry may be silent, as `keelfs lock` does.
     pub(super) fn set_lifetime(&mut self, entry: &Entry, ns: u64) -> Outcome {
         if !SESSION_LIFETIMES_NS.contains(&ns) {
             return Err(Refusal::Invalid);
@@ -90,6 +101,7 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// End the session of this entry, because its client asks for that.
     pub(super) fn close_session(&mut self, entry: &Entry) -> Outcome {
         self.delete_all_replies(entry.session);
         self.end_session(entry, entry.session);
@@ -101,6 +113,7 @@ impl State {
         let is_due = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         let Some(session) = self.sessions.get(&id).cloned().filter(is_due) else { return Ok(Reply::Done) };
 
+        // Only the sessions of mounts have an item in `courtesies`.
         let is_mount = self.outages.courtesies.contains(&id);
         if is_mount {
             self.keep_ended_session(id, session);
@@ -124,14 +137,18 @@ impl State {
         }
     }
 
-    /// The result of a request that arrives after the expiry of its session, whose replies are kept.
+    /// The result of a request that arrives after the expiry of its session, `ended`, whose replies are kept. That is
+    /// the kept reply, or one of two refusals. `SessionEndedBefore` assures the client that the request has had no
+    /// lasting effect. `SessionEnded` leaves that open.
     pub(super) fn outcome_after_end(&self, ended: &Session, request: &Request) -> Outcome {
-        // A queue has numbers of its own, and no replies.
+        // The state cannot tell whether these were executed. No replies are kept for the entries of a write-behind
+        // queue, and those below `first_outstanding` are deleted.
         let is_queued = matches!(request.command, Command::Queued(_));
         if is_queued || request.sequence < ended.first_outstanding {
             return Err(Refusal::SessionEnded);
         }
-        // Even if the request was executed, its effect has ended with the session.
+        // The effect of some commands, such as a lock, has ended with the session. A kept reply would claim that it
+        // holds.
         if request.command.delivery().ends_with_session {
             return Err(Refusal::SessionEndedBefore);
         }
@@ -141,18 +158,22 @@ impl State {
 
     fn delete_all_replies(&mut self, id: SessionId) {
         self.delete_replies(id, Sequence(u64::MAX));
-        // The range above excludes its end.
+        // That call deletes only the replies below the highest sequence number.
         self.replies.remove(&(id, Sequence(u64::MAX)));
     }
 
     fn end_session(&mut self, entry: &Entry, id: SessionId) {
+        // Remove what the state has recorded about the session as a mount.
         self.outages.courtesies.remove(&id);
         self.outages.mounts.remove(&id);
         self.remove_fenced_programs(id);
+
+        // The changes that write-behind has not sent yet are lost.
         self.revoke_delegation(id, LossCause::SessionEnded);
         self.delegations.queues.remove(&id);
-        // The session is removed before its ephemeral files, so that it does not become a holder of the orphans that
-        // their removal leaves.
+
+        // Removing an ephemeral file leaves an orphan, which every existing session then holds until it reports that it
+        // does not have the file open. So this session is removed first.
         self.remove_session(id);
         self.locks.end_session(id);
         self.end_ephemerals(entry, id);
@@ -174,7 +195,7 @@ impl State {
         self.derived.deadlines.get_min().map(|(deadline, _)| *deadline)
     }
 
-    /// The earliest deadline of an expiry, a session or a schedule, if any.
+    /// The earliest time at which an inode expires, a session ends, or a schedule takes a snapshot, if any.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         let session = self.derived.session_deadlines.get_min().map(|(deadline, _)| *deadline);
         let schedules = self.snapshots.schedules.iter().map(|(_, schedule)| schedule.next);

@@ -1,8 +1,13 @@
-//! Taking and deleting snapshots, and their schedules. A snapshot is a cheap clone of the state, so no command here
-//! visits a tree.
+//! Taking and deleting snapshots of the tree. A snapshot is a clone of the state, which shares all unchanged parts, so
+//! taking one is cheap.
 //!
-//! When disks, memory or the list of snapshots are full, the oldest scheduled snapshots are deleted early. The newest
-//! snapshot of each schedule stays: it may have the last copy of files that were deleted by mistake.
+//! A *schedule* takes a snapshot at intervals, and keeps a number of its newest ones. When disks, memory or the list of
+//! snapshots are full, the oldest scheduled snapshots are deleted *early*: before their schedule would delete them.
+//! Manual snapshots are never deleted in this way. The newest snapshot of each schedule is *spared* too, because it may
+//! have the last copy of files that were deleted by mistake.
+//!
+//! Whether another snapshot fits into memory and on the disks takes long to compute. So the leader decides that before
+//! it proposes the command, and the command carries the result as its [`Verdict`].
 
 use crate::state::snapshots::{SnapshotRecord, Snapshots};
 use crate::state::{Entry, State};
@@ -19,7 +24,7 @@ const RETRY_NS: u64 = 60_000_000_000;
 const NO_ORPHANS_FORMAT: u32 = 11;
 /// From this format on, the newest snapshot of a schedule is not deleted early, and early deletions are recorded.
 const SPARED_FORMAT: u32 = 17;
-/// No place in the list, or no number, is left for another snapshot.
+/// The refusal if the list of snapshots is full, or if the inodes of another snapshot could not be numbered.
 const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
 impl State {
@@ -46,7 +51,7 @@ impl State {
             SnapshotCommand::RunSchedule { schedule, name, verdict } => {
                 self.run_schedule(entry, schedule, name, *verdict)?
             }
-            SnapshotCommand::GiveUp { through } => self.give_up(entry, *through),
+            SnapshotCommand::GiveUp { through } => self.delete_for_full_disks(entry, *through),
         }
         Ok(Reply::Done)
     }
@@ -55,6 +60,7 @@ impl State {
         self.snapshots.records().any(|record| record.name == *name)
     }
 
+    /// Take a snapshot with this name. `schedule` is the schedule that takes it, or `None` for a manual snapshot.
     fn take_snapshot(
         &mut self,
         entry: &Entry,
@@ -73,7 +79,8 @@ impl State {
         let mut snapshots = self.snapshots.clone();
         self.make_room_for_snapshot(&mut snapshots, entry, schedule, verdict)?;
         let number = free_number(&snapshots).ok_or(TOO_MANY)?;
-        // An inode number in a snapshot consists of the snapshot's number and the live number, so both must fit.
+        // The number of an inode in a snapshot consists of the snapshot's number, and of the inode's number in the live
+        // tree. The latter must fit into the bits of `INODE_MASK`.
         if self.next_ino > INODE_MASK {
             return Err(TOO_MANY);
         }
@@ -95,8 +102,11 @@ impl State {
         Ok(())
     }
 
-    /// Delete what must go before another snapshot is taken: the oldest snapshots of its own schedule, those that the
-    /// leader's verdict names, and one more if the list is still full.
+    /// Delete what must go before another snapshot is taken:
+    ///
+    /// 1. the oldest snapshots of its own schedule, beyond the number that the schedule keeps;
+    /// 2. the scheduled snapshots up to the index in the leader's verdict, if memory is short;
+    /// 3. the oldest scheduled snapshot that is not spared, if the list is still full.
     fn make_room_for_snapshot(
         &self,
         snapshots: &mut Snapshots<State>,
@@ -120,8 +130,8 @@ impl State {
         Ok(())
     }
 
-    /// The scheduled snapshots that are never deleted early: the newest one of each schedule. `running` is a schedule
-    /// that is about to take a newer snapshot, and is left out.
+    /// The log indexes of the spared snapshots: the newest one of each schedule. `running` is a schedule that is about
+    /// to take a newer snapshot, so none of its present snapshots is spared.
     pub(crate) fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         if self.format >= SPARED_FORMAT { self.snapshots.newest_of_schedules(running) } else { BTreeSet::new() }
     }
@@ -154,12 +164,14 @@ impl State {
         tree
     }
 
+    /// Add or change the schedule `name`, which takes a snapshot every `every_ns`, and keeps the newest `keep`.
     fn set_schedule(&mut self, entry: &Entry, name: &Name, every_ns: u64, keep: u32) -> Result<(), Refusal> {
         let has_valid_name = is_snapshot_name(name) && name.as_bytes().len() <= SCHEDULE_NAME_BYTES_MAX;
         if !has_valid_name || !SCHEDULE_INTERVALS_NS.contains(&every_ns) || keep == 0 {
             return Err(Refusal::Invalid);
         }
 
+        // All schedules together must not keep more snapshots than the list can have.
         let schedules = &mut self.snapshots.schedules;
         let others = schedules.iter().filter(|(other, _)| *other != name);
         let kept_by_all = others.fold(keep, |sum, (_, other)| sum.saturating_add(other.keep));
@@ -193,12 +205,14 @@ impl State {
         let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
 
-        // A late run does not delay the following ones.
+        // A late run does not delay the following ones: the pause is shortened by the delay, without whole intervals
+        // that were missed. After a shortage, the schedule records the failure and tries again soon.
         let late_ns = entry.now.0.saturating_sub(due.next.0).checked_rem(due.every_ns).unwrap_or(0);
         let (pause_ns, failure) = match taken {
             Ok(()) => (due.every_ns.saturating_sub(late_ns), None),
             Err(Refusal::NoSnapshot(shortage)) => (due.every_ns.min(RETRY_NS), Some(shortage)),
-            // The schedule stays due, and the leader proposes another name in the next second.
+            // The name is taken or invalid. The schedule stays due, and the leader proposes another name a second
+            // later.
             Err(refusal) => return Err(refusal),
         };
         let next = entry.deadline_after(pause_ns);
@@ -208,11 +222,12 @@ impl State {
 
     /// Delete the scheduled snapshots up to the index `through` because the disks are full, and record that in their
     /// schedules.
-    fn give_up(&mut self, entry: &Entry, through: LogIndex) {
+    fn delete_for_full_disks(&mut self, entry: &Entry, through: LogIndex) {
         let spared = self.spared_snapshots(None);
         let mut after = self.snapshots.clone();
         self.delete_early(&mut after, entry, through, &spared, Shortage::Disks);
 
+        // `self` still has the deleted snapshots. Mark the schedule of each one as failed.
         let deleted =
             self.snapshots.records().filter(|record| record.index <= through && record.is_expendable(&spared));
         for name in deleted.filter_map(|record| record.schedule.as_ref()) {

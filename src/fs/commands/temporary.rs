@@ -1,22 +1,25 @@
 //! Folders for temporary files: directories whose `default-ttl` has the form `1h unchanged` or `1h inside`.
 //!
-//! In this file, *folder* always means such a directory. Everything that is created below a folder gets a deadline that
-//! [holds only inside](ExpirySetting::Inside) the folder. For example, a program writes `/tmp/upload`, and then renames
-//! the file to `/data/report`. If the program crashes first, the file expires after an hour. After the rename, it is
-//! permanent.
+//! In this file, *folder* always means such a directory. Everything that is created below a folder gets a *folder
+//! deadline*, which [holds only inside](ExpirySetting::Inside) the folder. For example, a program writes `/tmp/upload`,
+//! and then renames the file to `/data/report`. If the program crashes first, the file expires after an hour. After the
+//! rename, it is permanent.
 //!
-//! If folders are nested, an inode belongs to the nearest one. The deadline ends for good when the inode gets a name
-//! that does not belong to its folder, or when the directory stops being a folder (I23).
+//! If folders are nested, an inode belongs to the nearest one. A folder deadline *ends*, which means that it is removed
+//! and the inode becomes permanent, when the inode gets a name that does not belong to its folder, or when the
+//! directory stops being a folder.
 //!
-//! In the form `unchanged`, each command of a client that changes an inode also renews its deadline. An expiry does not
-//! renew its directory: otherwise an abandoned tree would stay for one duration per level.
+//! In the form `inside`, the hour counts from the creation of an inode. In the form `unchanged`, each command of a
+//! client that changes the inode renews its deadline. The expiry of a file changes its directory too, but renews
+//! nothing: otherwise an abandoned tree would need one more hour for each of its levels to disappear.
 //!
-//! Decision: these deadlines end in the entry that moves their directory out of the folder. The alternative is to check
-//! the place of a file when its deadline is due. In this way an inode alone says whether it expires, also to snapshots
-//! and backups. Cost: that entry visits all names below the directory.
+//! Decision: when a directory is moved out of a folder, the same log entry ends all folder deadlines below it. So an
+//! inode alone says whether it expires, also to snapshots and backups. The alternative is to check where a file is when
+//! its deadline is due. Cost: that entry visits all names below the directory.
 //!
-//! Decision: the end of such a deadline changes neither the ctime nor the change index, so it touches no inode. No
-//! client caches a remaining time, and an incremental backup saves all that is below a [moved](Inode::moved) directory.
+//! Decision: the end of a folder deadline does not count as a change of the inode, and leaves its ctime alone. No cache
+//! needs to be invalidated, because no client caches a remaining time. An incremental backup still saves the inode,
+//! because it saves all that is below a directory that is marked as [moved](Inode::moved).
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind};
@@ -26,7 +29,7 @@ use itertools::Itertools;
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// `user.keelfs.default-ttl`, in any form. Zero clears it.
+    /// Set `user.keelfs.default-ttl`, in any form. A duration of zero clears it.
     pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: ExpirySetting<u64>) -> Outcome {
         let was_folder = self.directory(ino)?.is_temporary_folder();
         self.update_metadata(entry, ino, |inode| {
@@ -36,6 +39,7 @@ impl State {
         });
         if was_folder && !self.is_folder(ino) {
             self.end_folder_deadlines_below(entry, ino);
+            // The next incremental backup must save the inodes below without their deadlines.
             self.mark_moved(entry, ino);
         }
         Ok(Reply::Done)
@@ -84,13 +88,14 @@ impl State {
         let ExpirySetting::Inside(deadline) = inode.rare.get().deadline else { return };
         let Some(parent) = self.derived.parent(ino) else { return };
         let ExpirySetting::Unchanged(ttl_ns) = self.folder_ttl_ns(parent) else { return };
+        // A deliberate bug, which the simulation must find: a change does not renew the deadline.
         if !bugs::is_enabled(Bug::ChangedFileExpires) {
             self.put_deadline(ino, ExpirySetting::Inside(deadline.max(entry.deadline_after(ttl_ns))));
         }
     }
 
     /// Give an inode that is new in `parent` the deadline of the folder, unless the inode has a deadline already.
-    pub(super) fn expire_with_folder(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
+    pub(super) fn inherit_folder_deadline(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
         let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return };
         if self.inodes.get(&ino).is_some_and(|inode| inode.deadline().is_none()) {
             self.put_deadline(ino, ExpirySetting::Inside(entry.deadline_after(ttl_ns)));
@@ -99,12 +104,12 @@ impl State {
 
     /// Update the deadline of a file that is about to get a name in `parent`. The first name of a file counts as its
     /// creation. A further name ends the deadline if the names would belong to different folders.
-    pub(super) fn before_link(&mut self, entry: &Entry, ino: Ino, parent: Ino) {
+    pub(super) fn update_deadline_before_link(&mut self, entry: &Entry, ino: Ino, parent: Ino) {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
             self.end_folder_deadline(ino);
-            self.expire_with_folder(entry, parent, ino);
+            self.inherit_folder_deadline(entry, parent, ino);
         } else if inode.expires_inside() && self.derived.parents(ino).any(is_elsewhere) {
             self.end_folder_deadline(ino);
         }
@@ -112,7 +117,7 @@ impl State {
 
     /// End the deadlines at and below an inode if its move from the directory `from` to `to` has taken it out of its
     /// folder.
-    pub(super) fn after_move(&mut self, entry: &Entry, ino: Ino, from: Ino, to: Ino) {
+    pub(super) fn end_deadlines_if_moved_out(&mut self, entry: &Entry, ino: Ino, from: Ino, to: Ino) {
         if self.is_folder_boundary(from, to) && self.folder_of(from).is_some() {
             self.end_folder_deadlines_in_tree(entry, ino);
         }
@@ -129,6 +134,7 @@ impl State {
     /// the files below it keep their deadlines.
     pub(super) fn end_folder_deadlines_in_tree(&mut self, entry: &Entry, ino: Ino) {
         self.end_folder_deadline(ino);
+        // A deliberate bug, which the simulation must find: the files in a directory still expire after it has left.
         if !self.is_folder(ino) && !bugs::is_enabled(Bug::ExpiryFollowsDirectory) {
             self.end_folder_deadlines_below(entry, ino);
         }
@@ -144,8 +150,8 @@ impl State {
                 if inode.is_directory() && !inode.is_temporary_folder() {
                     unvisited.push(ino);
                 }
-                // An incremental backup must also save the file under its names elsewhere, so their directories count
-                // as moved.
+                // A file with hard links may also have names that are not below `top`. The next incremental backup must
+                // save the file under these names too, so all its directories are marked as moved.
                 if inode.expires_inside() && !inode.is_directory() && inode.nlink > 1 {
                     for parent in self.derived.parents(ino).collect_vec() {
                         self.mark_moved(entry, parent);
@@ -160,11 +166,14 @@ impl State {
     pub(super) fn waits_for_unlock(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(Inode::expires_inside)
             && self.locks.held(ino).next().is_some()
+            // A deliberate bug, which the simulation must find: a locked file expires.
             && !bugs::is_enabled(Bug::LockedFileExpires)
     }
 
-    /// Refuse a new lock on a temporary file that has expired. A program may have opened the file just before the
-    /// expiry. Its lock would not exclude the programs that create the file again.
+    /// Refuse a new lock on a temporary file that has expired: an orphan that still has its folder deadline.
+    ///
+    /// A program may have opened a lock file just before its expiry. Other programs then create a new file at that
+    /// name, and lock that one. So a lock on the expired file would exclude none of them.
     pub(super) fn check_lockable(&self, ino: Ino) -> Result<(), Refusal> {
         let inode = self.inode(ino)?;
         if inode.expires_inside() && !inode.is_linked() { Err(Refusal::NoSuchInode) } else { Ok(()) }

@@ -1,14 +1,19 @@
-//! Transactions: the steps run on a copy of the state, which replaces the state if all of them succeed.
+//! Transactions: several changes of files that take effect together, or not at all.
 //!
-//! Contents arrive before the transaction, as *pieces*: files without a name that only their session holds. So a
-//! content can have any size, nobody else sees it, and it disappears with its session.
+//! A transaction has *checks*, such as the version of a file, and *steps* that write, rename or remove files. If all
+//! checks hold, the steps run on a copy of the state, which replaces the state if all of them succeed.
 //!
-//! No two files may have the same version (I18), but a transaction has only one index. So the other changed files get
-//! the versions of the pieces, which the transaction deletes. For example, the entries 50 and 51 stage two pieces, and
-//! the transaction at entry 55 writes two files. One file gets version 55, and the other gets 51.
+//! The client uploads the contents before the transaction (`Stage`), as *pieces*: files without a name that only its
+//! session holds. So a content can have any size, nobody else sees it, and it disappears with the session.
+//!
+//! No two files may have the same version, but a transaction has only one log index, and may change many files. So one
+//! changed file gets that index, and the others take over the versions of the pieces, which the transaction deletes.
+//! For example, the entries 50 and 51 stage two pieces, and the transaction at entry 55 writes two files. One file gets
+//! version 55, and the other gets 51.
 //!
 //! A version must never fall. If other clients have changed both files at the entries 52 and 53, version 51 is too old.
-//! Then the transaction is refused as `Raced`, and its client adds newer pieces.
+//! Then the transaction is refused as `Raced`. Its client stages further, empty pieces, only for their newer versions,
+//! and tries again.
 
 use super::cas::PutTarget;
 use super::names::new_inode;
@@ -28,6 +33,7 @@ impl State {
     /// Create a piece with the body of this entry as its content.
     pub(super) fn stage(&mut self, entry: &Entry, length: u32) -> Outcome {
         let no_permissions = 0;
+        // A new inode inherits from its directory. A piece has none, so a root with default attributes stands in.
         let piece = Inode { nlink: 0, ..new_inode(entry, &root(), InodeKind::EMPTY_FILE, no_permissions) };
         let ino = self.allocate_inode(entry, piece);
         self.hold_new_orphan(entry.session, ino);
@@ -35,6 +41,7 @@ impl State {
         self.attributes_reply(ino)
     }
 
+    /// Execute a transaction. If a check or a step fails, the reply is `Aborted`, and nothing changes.
     pub(super) fn transact(&mut self, entry: &Entry, transaction: &Transaction) -> Outcome {
         let Transaction { checks, steps, .. } = transaction;
         if checks.len().max(steps.len()) > TRANSACTION_STEPS_MAX {
@@ -54,6 +61,7 @@ impl State {
         let mut changed = Vec::new();
         for (step, position) in steps.iter().zip(positions) {
             if let Err(why) = after.take_step(entry, step) {
+                // A deliberate bug, which the simulation must find: the first change stays although a later step fails.
                 if bugs::is_enabled(Bug::TornTransaction) && changed.len() == 1 {
                     *self = after;
                 }
@@ -62,7 +70,7 @@ impl State {
             changed.extend(after.target_of(step));
         }
 
-        // Give each changed file a version of its own, and delete the pieces.
+        // So far all written files have the index of this entry. Give each a version of its own, and delete the pieces.
         let available = pieces.iter().map(|piece| self.version_of(*piece)).chain([entry.index]).collect();
         let floors = self.versions_to_exceed(&after, steps, changed);
         after.assign_versions(entry, floors, available)?;
@@ -71,14 +79,16 @@ impl State {
         }
         *self = after;
 
+        // The reply has a version for each step: that of the file which the step leaves, or 0 for a removal.
         let versions = steps.iter().map(|step| step.target().map_or(LogIndex(0), |at| self.version_at(at)));
         Ok(Reply::Committed { index: entry.index, versions: versions.collect() })
     }
 
     /// Check that the given inodes are different pieces of this session, and not too many.
     ///
-    /// A piece must be unchanged since this session created it. Then it has never had a name, and its content is the
-    /// session's own. So a client with a scoped certificate cannot read other files by passing them as pieces.
+    /// A piece must be unchanged since this session created it, which shows in a ctime that equals its birth time. Then
+    /// it has never had a name, and its content is the session's own. Otherwise a client with a scoped certificate
+    /// could read files outside its directory, by passing them as pieces.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,
@@ -103,6 +113,7 @@ impl State {
                 let current = self.version_at(at);
                 if current == *version { Ok(()) } else { Err(Refusal::VersionMismatch { current }) }
             }
+            // The exclusive lock with this fencing token must still be held on the file.
             Check::Token { at, token } => {
                 let is_held = self.ino_at(at).is_some_and(|ino| self.locks.is_held(ino, *token));
                 if is_held { Ok(()) } else { Err(Refusal::LockConflict) }
@@ -120,6 +131,8 @@ impl State {
                 }
                 self.write_pieces(entry, at, pieces, *mode)?;
                 let ino = self.ino_at(at).ok_or(Refusal::NoSuchName)?;
+                // The file ends with the session, so it does not keep a deadline that it has inherited from its
+                // directory.
                 self.change_deadline(entry, ino, ExpiryChange::Clear);
                 self.set_ephemeral(entry, ino, true)
             }
@@ -131,6 +144,7 @@ impl State {
         }
     }
 
+    /// Create or overwrite the file at a name, with the contents of these pieces.
     fn write_pieces(&mut self, entry: &Entry, at: &Location, pieces: &[Ino], mode: u32) -> Outcome {
         let length = self.length_of_pieces(pieces);
         let target = PutTarget {
@@ -142,7 +156,8 @@ impl State {
         };
         let ino = self.file_to_put(entry, target, length)?;
         self.replace_with_pieces(entry, ino, pieces);
-        self.record(EventKind::Close, ino);
+        // This event tells watchers that the content is complete.
+        self.record_event(EventKind::Close, ino);
         Ok(Reply::Done)
     }
 
@@ -169,7 +184,8 @@ impl State {
     /// The inodes that need a new version, each with its *floor*: the version that the new one must exceed. `self` is
     /// the state before the steps, and `changed` are the inodes that the steps have written or renamed.
     fn versions_to_exceed(&self, after: &State, steps: &[Step], changed: Vec<Ino>) -> BTreeMap<Ino, LogIndex> {
-        // An inode to which a step has given the index of this entry must exceed its own former version.
+        // If a step has given an inode a new version, that is the index of this entry so far. The final version must
+        // exceed the inode's version before the transaction.
         let has_index = |ino: &Ino| after.version_of(*ino) == after.applied;
         let mut floors: BTreeMap<_, _> =
             changed.into_iter().filter(has_index).map(|ino| (ino, self.version_of(ino))).collect();

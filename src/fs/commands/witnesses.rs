@@ -1,8 +1,12 @@
 //! The records about witnesses: voters that keep a body only until enough data nodes have it.
 //!
-//! A witness may free all bodies up to a log index, the *horizon*. The horizon rises when the Raft snapshots of enough
-//! data nodes cover an index. The state does not know which members vote, so the leader computes the horizon, and
-//! proposes it as a [`Coverage`].
+//! A witness may free all bodies up to a log index, the *horizon*. A data node whose Raft snapshot has reached an index
+//! keeps all bodies up to there that files still use: it *covers* that index. The horizon rises to an index when the
+//! data nodes that cover it are a majority of the voters. The state does not know which members vote, so the leader
+//! computes the horizon, and proposes it as a [`Coverage`].
+//!
+//! The state has these records (`witnesses`) only once the first witness has got its id. They are in an `Arc`, which
+//! clones of the state share until one of them changes the records.
 
 use crate::state::State;
 use crate::{Coverage, LogIndex, Outcome, Refusal, Reply};
@@ -14,34 +18,41 @@ impl State {
         self.witnesses.as_ref().is_some_and(|witnesses| witnesses.nodes.contains(&node))
     }
 
-    /// Witnesses need no body up to this index.
+    /// The index up to which witnesses need no body. 0 in a cluster without witnesses.
     pub fn horizon(&self) -> LogIndex {
         self.witnesses.as_ref().map_or(LogIndex(0), |witnesses| witnesses.horizon)
     }
 
-    /// Up to which index this node is known to keep all live bodies. `None` if the node is a witness.
+    /// The index that this data node is known to cover, or 0 if none is recorded. `None` if the node is a witness.
     pub fn covered_by(&self, node: u64) -> Option<LogIndex> {
+        if self.is_witness(node) {
+            return None;
+        }
         let covered = self.witnesses.as_ref().and_then(|witnesses| witnesses.covered.get(&node));
-        (!self.is_witness(node)).then(|| covered.copied().unwrap_or_default())
+        Some(covered.copied().unwrap_or_default())
     }
 
     pub(super) fn add_witness(&mut self, node: u64) {
         Arc::make_mut(self.witnesses.get_or_insert_default()).nodes.insert(node);
     }
 
-    /// Record the entry of a new membership, and forget the Raft snapshots of removed nodes.
-    pub(super) fn note_membership(&mut self, index: LogIndex, members: &[u64]) {
+    /// Record that the entry `index` has changed the membership, and forget what removed nodes have covered.
+    pub(super) fn update_witness_records(&mut self, index: LogIndex, members: &[u64]) {
         if let Some(witnesses) = self.witnesses.as_mut().map(Arc::make_mut) {
             witnesses.membership = index;
             witnesses.covered.retain(|node, _| members.contains(node));
         }
     }
 
+    /// Record the horizon and the Raft snapshots that the leader has proposed in the entry `index`. Neither ever falls.
     pub(super) fn record_coverage(&mut self, index: LogIndex, coverage: &Coverage) -> Outcome {
         let witnesses = self.witnesses.as_mut().map(Arc::make_mut).ok_or(Refusal::Invalid)?;
         // A horizon that was computed for an earlier membership may be wrong, because other voters have other
         // majorities.
-        if coverage.membership < witnesses.membership || coverage.horizon >= index {
+        let is_outdated = coverage.membership < witnesses.membership;
+        // When the leader proposed this entry, no Raft snapshot can have covered it yet.
+        let is_impossible = coverage.horizon >= index;
+        if is_outdated || is_impossible {
             return Err(Refusal::Invalid);
         }
         witnesses.horizon = witnesses.horizon.max(coverage.horizon);

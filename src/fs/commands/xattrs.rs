@@ -1,5 +1,10 @@
-//! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see
-//! `queries/virtuals.rs`). Access control lists are stored here, but set by a command of their own (see `acl.rs`).
+//! The extended attributes that the state stores, as `setxattr(2)` and `removexattr(2)` change them.
+//!
+//! These commands refuse two kinds of names. The attributes `user.keelfs.*` are *virtual*: they are computed, and never
+//! stored (see `queries/virtuals.rs`). Access control lists are stored with the other attributes, but are set by a
+//! command of their own (see `acl.rs`).
+//!
+//! Each inode counts the total length of its attributes' names and values (`xattr_bytes`), which is limited.
 
 use crate::state::{Entry, State};
 use crate::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
@@ -26,13 +31,15 @@ impl State {
         if value.len() > XATTR_VALUE_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);
         }
-        match (mode, self.xattrs.contains(&(ino, name.clone()))) {
+        let exists = self.xattrs.contains(&(ino, name.clone()));
+        match (mode, exists) {
             (XattrMode::Create, true) => return Err(Refusal::XattrExists),
             (XattrMode::Replace, false) => return Err(Refusal::NoSuchXattr),
             _ => {}
         }
         self.check_xattr_space(ino, name, Some(value))?;
         self.put_xattr(ino, name, Some(value));
+        // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
@@ -48,7 +55,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Check that the inode stays within its limits if the attribute gets this value.
+    /// Check that the inode stays within its limits if the attribute gets this value. `None` stands for its removal.
     pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         let total = self.xattr_bytes_after(ino, name, value) as usize;
         let is_new = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
@@ -60,11 +67,12 @@ impl State {
         }
     }
 
-    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. If that call fails, programs
-    /// that copy a file copy none of its attributes. `total` is the length of all names and values.
+    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. With a longer list that call
+    /// would fail, and programs that copy the file would copy none of its attributes. `total` is the length of all
+    /// names and values.
     fn list_fits(&self, ino: Ino, new_name: &[u8], total: usize) -> bool {
-        // The list has a NUL after each name, which at most doubles the length of the name. So most inodes need no
-        // count.
+        // The list has a NUL after each name, so it is at most twice as long as the names are. For most inodes, that
+        // bound is enough, and the names need not be visited.
         if total.saturating_mul(2) <= XATTR_LIST_BYTES_MAX {
             return true;
         }
@@ -73,12 +81,12 @@ impl State {
         list_bytes <= XATTR_LIST_BYTES_MAX
     }
 
-    /// Set an attribute, or remove it with `None`, without checking limits. The caller updates the change index of the
-    /// inode.
+    /// Set an attribute, or remove it with `None`, without checking limits. The caller updates the ctime and the index
+    /// of the inode's last change.
     pub(super) fn put_xattr(&mut self, ino: Ino, name: &[u8], value: Option<&[u8]>) {
         let total = self.xattr_bytes_after(ino, name, value);
         let key = (ino, Bytes::copy_from_slice(name));
-        // An equal value is not stored again, so that its memory stays shared with the snapshots.
+        // Snapshots share the memory of all unchanged items with the state. So an equal value is not stored again.
         if self.xattrs.get(&key).map(|old| &old[..]) != value {
             self.xattrs.set(key, value.map(Bytes::copy_from_slice));
         }
@@ -92,7 +100,8 @@ impl State {
         now.saturating_sub(freed).saturating_add(value.map_or(0, |value| item_bytes(name, value)))
     }
 
-    /// Remove the file capabilities after a change of the content or the owner, even if made by root (capabilities(7)).
+    /// Remove the file capabilities. As on Linux, each change of the content or the owner does so, even if root makes
+    /// it (capabilities(7)).
     pub(super) fn drop_capabilities(&mut self, ino: Ino) {
         if self.xattrs.contains(&(ino, Bytes::from_static(CAPABILITIES))) {
             self.put_xattr(ino, CAPABILITIES, None);
