@@ -1,8 +1,12 @@
 //! Checks of the invariants of [`State`], for tests and for `keelfs check`.
 //!
 //! Commands maintain counts and indexes step by step, so a bug can leave them wrong without any visible failure. These
-//! checks compute them again from the items. For example, the link count of a file must equal the number of its
-//! dentries (I2). The comment of [`State`] lists all invariants by number. The work is O(n).
+//! checks compute the counts and indexes again from the items of the maps. For example, the link count of a file must
+//! equal the number of its dentries. That is the invariant I2: the comment of [`State`] lists all invariants by number,
+//! and a failed check returns the number in a [`Broken`].
+//!
+//! Several checks concern the *sum* of a map. Each map of the state keeps the sum of the hashes of its items up to
+//! date, and replicas compare these sums.
 
 use super::commands::acl::{Acl, PERMISSIONS};
 use super::commands::xattrs;
@@ -16,7 +20,8 @@ use keelfs_base::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
-    /// Check I1 to I14 and I16 to I23 of [`State`], and L1 to L8 of its locks. O(n).
+    /// Check the invariants I1 to I23 of [`State`], and L1 to L8 of its locks. I15 is left out, because it concerns
+    /// only exported states. The time is linear in the size of the state.
     pub fn check(&self) -> Result<(), Broken> {
         self.check_sums()?;
         self.check_derived()?;
@@ -30,6 +35,7 @@ impl State {
         self.check_tree()?;
         self.check_folder_deadlines()?;
         self.check_owners()?;
+        self.check_holds()?;
         self.check_sessions()?;
         self.check_nodes()?;
         self.check_quota_owners()?;
@@ -44,6 +50,7 @@ impl State {
             records().map(|record| &record.name).all_unique() && records().map(|record| record.number).all_unique();
         ensure("I22", are_unique, || "two snapshots have the same name or number".into())?;
 
+        // Each snapshot is compared with the next newer tree, beginning with the live tree.
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let in_snapshot =
                 |broken: Broken| Broken { what: format!("snapshot {}: {}", record.name, broken.what), ..broken };
@@ -55,17 +62,19 @@ impl State {
         Ok(())
     }
 
-    /// Check the tree of a snapshot, but only the inodes in which it differs from the tree `newer`, which is checked
-    /// already. Checking all inodes of up to 64 snapshots would take 64 times as long.
+    /// Check `self`, the tree of a snapshot, but only the inodes in which it differs from the tree `newer`, which is
+    /// checked already. Checking all inodes of up to 64 snapshots would take 64 times as long.
     fn check_against(&self, newer: &State) -> Result<(), Broken> {
         let State { inodes, dentries, extents, xattrs, derived, .. } = self;
-        let sums = [
+
+        // The differences between two maps must account for the difference between their sums.
+        let sums_agree = [
             inodes.diff_is_complete(&newer.inodes),
             dentries.diff_is_complete(&newer.dentries),
             extents.diff_is_complete(&newer.extents),
             xattrs.diff_is_complete(&newer.xattrs),
         ];
-        ensure("I11", !sums.contains(&false), || "a sum is wrong".into())?;
+        ensure("I11", !sums_agree.contains(&false), || "a sum is wrong".into())?;
 
         let mut changed: BTreeSet<Ino> = inodes.diff(&newer.inodes, None).map(|(ino, ..)| *ino).collect();
         changed.extend(extents.diff(&newer.extents, None).map(|((ino, _), ..)| *ino));
@@ -75,6 +84,7 @@ impl State {
             changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino));
         }
 
+        // Two derived indexes have one item for each dentry, and a third lists the bodies to which extents refer.
         let has_all_names = derived.cookies.len() == dentries.len() && derived.links.len() == dentries.len();
         let has_bodies =
             |ino: &Ino| self.extents_of(*ino).all(|(_, extent)| derived.bodies.contains_key(&extent.index));
@@ -99,9 +109,12 @@ impl State {
             ];
             return ensure("I1", items == [0; 4], || format!("inode {} is missing", ino.0));
         };
+
+        // A cookie is the position of an entry in listings. An entry counts only if its cookie was given out already.
         let entries = self.entries_of(ino).filter(|(_, dentry)| dentry.cookie < inode.cookie_next()).count() as u64;
         ensure("I5", entries == inode.entries(), || format!("inode {} has {entries} valid entries", ino.0))?;
-        // The walk is bounded, because a broken tree may have a cycle.
+
+        // The walk to the root is bounded, because a broken tree may have a cycle.
         let top = self.derived.upwards(ino).take(self.inodes.len()).last();
         ensure("I3", !inode.is_linked() || top == Some(Ino::ROOT), || {
             format!("inode {} is not below the root", ino.0)
@@ -117,6 +130,9 @@ impl State {
         self.check_acls(ino, inode)
     }
 
+    /// Check the records of write-behind. A session has a queue with reserved inode numbers, and perhaps a delegation.
+    /// The delegation has a *share* in each inode that the session has borrowed, and in each directory above those.
+    /// Several sessions may have a share in such a directory, but only one session may have borrowed an inode.
     fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
         let share_count = |id: &SessionId| shares.iter().filter(|((_, holder), _)| holder == id).count();
@@ -167,6 +183,8 @@ impl State {
         ensure("I10", same, || "the derived indexes do not match the data".into())
     }
 
+    /// Check that each dentry links an existing directory to an existing inode, and has a valid *cookie*: its position
+    /// in listings, which is unique in the directory. Then check each directory's count of entries.
     fn check_dentries(&self) -> Result<(), Broken> {
         let mut cookies_by_directory: BTreeMap<Ino, BTreeSet<u64>> = BTreeMap::new();
         for ((parent, name), dentry) in self.dentries.iter() {
@@ -214,6 +232,7 @@ impl State {
 
     /// Check that the parents of each directory lead to the root, without a cycle.
     fn check_tree(&self) -> Result<(), Broken> {
+        // The directories that are known to lead to the root. A walk upwards stops at the first of them.
         let mut reachable = BTreeSet::from([Ino::ROOT]);
         let directories = self.inodes.iter().filter(|(_, inode)| inode.is_directory() && inode.is_linked());
         for (ino, _) in directories {
@@ -231,12 +250,14 @@ impl State {
                     }
                 };
             }
-            // `append` would rebuild the whole set for each directory.
+            // Not `append`, which would rebuild the whole set for each directory.
             reachable.extend(path);
         }
         Ok(())
     }
 
+    /// Check that the number of the inode was given out, and that its log indexes are in order: the last change of its
+    /// content (`version`), its last change of any kind (`change`), and the last applied entry.
     fn check_numbers(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         ensure("I4", ino.0 < self.next_ino, || format!("inode {} is not below {}", ino.0, self.next_ino))?;
         let ordered = inode.version <= inode.change && inode.change <= self.applied;
@@ -245,6 +266,7 @@ impl State {
         })
     }
 
+    /// Check that no two regular files have the same version.
     fn check_versions(&self) -> Result<(), Broken> {
         let mut seen = BTreeMap::new();
         let files = self.inodes.iter().filter(|(_, inode)| matches!(inode.kind, InodeKind::File { .. }));
@@ -257,6 +279,7 @@ impl State {
         Ok(())
     }
 
+    /// Check that the extents of a file do not overlap, and agree with its size and its count of allocated bytes.
     fn check_content(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let mut end = 0;
         let mut covered = 0_u64;
@@ -273,6 +296,7 @@ impl State {
         ensure("I6", valid, || format!("inode {}: extents end at {end} and cover {covered} bytes", ino.0))
     }
 
+    /// Check that exactly the inodes without a name have *holders*: sessions that may have the orphan open.
     fn check_orphan(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let holders = self.orphans.get(&ino).copied().unwrap_or(0);
         ensure("I7", inode.is_linked() == (holders == 0), || {
@@ -287,6 +311,8 @@ impl State {
         ensure("I12", valid, || format!("inode {} counts {} attribute bytes but has {bytes}", ino.0, inode.xattr_bytes))
     }
 
+    /// Check that each stored ACL is valid, and in its canonical encoding. An access list must agree with the mode, and
+    /// say more than the mode does (it is not *minimal*). Only a directory may have a default list.
     fn check_acls(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let lists = self.xattrs_of(ino).filter_map(|(name, value)| Some((AclKind::named(name)?, value)));
         for (kind, value) in lists {
@@ -307,6 +333,7 @@ impl State {
         ensure("I14", stays, || "the root has a deadline or is ephemeral".into())
     }
 
+    /// Check that each inode with a deadline from a folder for temporary files has all its names below such folders.
     fn check_folder_deadlines(&self) -> Result<(), Broken> {
         for (ino, _) in self.inodes.iter().filter(|(_, inode)| inode.expires_inside()) {
             let is_inside = self.derived.parents(*ino).all(|parent| self.folder_of(parent).is_some());
@@ -315,8 +342,8 @@ impl State {
         Ok(())
     }
 
-    /// Check that extents, corrections, attributes and orphans belong to existing inodes, and holds to existing
-    /// sessions.
+    /// Check that the root exists, and that these records belong to existing inodes: extents, corrections (which
+    /// defragmentation leaves), extended attributes, and the counts of the holders of orphans.
     fn check_owners(&self) -> Result<(), Broken> {
         let root = self.inodes.get(&Ino::ROOT).is_some_and(|inode| inode.is_directory());
         ensure("I4", root, || "the root is missing".into())?;
@@ -329,8 +356,12 @@ impl State {
         let xattr = self.xattrs.iter().find(|((ino, _), _)| !exists(ino));
         ensure("I12", xattr.is_none(), || format!("attribute of a missing inode: {xattr:?}"))?;
         let orphan = self.orphans.iter().find(|(ino, _)| !exists(ino));
-        ensure("I7", orphan.is_none(), || format!("orphan without an inode: {orphan:?}"))?;
+        ensure("I7", orphan.is_none(), || format!("orphan without an inode: {orphan:?}"))
+    }
 
+    /// Check the *holds*, each of which says that a session may have an orphan open. The sessions must exist, and each
+    /// orphan must have the right count of its holders.
+    fn check_holds(&self) -> Result<(), Broken> {
         let mut holders: BTreeMap<Ino, u32> = BTreeMap::new();
         for ((session, ino), ()) in self.holds.iter() {
             ensure("I7", self.session_exists(*session), || format!("{ino:?} is held by {session:?}, which has ended"))?;
@@ -341,6 +372,7 @@ impl State {
     }
 
     fn check_sessions(&self) -> Result<(), Broken> {
+        // The replies that are kept for retried requests. Those of a mount's expired session are kept too.
         for (id, session) in self.sessions.iter().chain(self.outages.ended.iter()) {
             let kept = self.replies.range((*id, Sequence(0))..=(*id, Sequence(u64::MAX)));
             let mut count = 0_u64;
@@ -353,6 +385,7 @@ impl State {
             ensure("I8", valid, || format!("{id:?} counts {} replies but has {count}, or an old one", session.kept))?;
         }
 
+        // No other record about a session may outlast the session.
         let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));

@@ -17,10 +17,11 @@
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
 //! | 4 | `queries` | reads, and the restriction of scoped certificates to one directory |
-//! | 5 | `check` `shadow` `fragmentation` | invariant checks; the inodes that a client has borrowed; what to rewrite |
+//! | 5 | `check` `shadow` `fragmentation` | invariant checks; a write-behind client's copy; what to defragment |
 //!
-//! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An
-//! entry that caused a panic would stop all replicas, and again after each restart; hence the lints below.
+//! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, and floats, because they could make
+//! replicas differ. No input may cause a panic either: an entry that caused a panic would stop all replicas, and would
+//! stop them again after each restart. Hence the lints below.
 //!
 //! Decision: a command is checked completely before it changes anything, so a refused command leaves the tree
 //! unchanged.
