@@ -1,13 +1,16 @@
 //! Copies the bodies of entries from one node to another.
 //!
-//! A node needs this when it receives a snapshot, which refers to bodies but does not contain them, and when one of its
-//! own bodies is damaged. A body is identified by the index of its entry, which is the same on all nodes, so any node
-//! that has the body can send it. The sender verifies its checksums when it reads the body.
+//! A node needs this when it receives a Raft snapshot, which refers to bodies but does not contain them, and when one
+//! of its own bodies is damaged. A body is identified by the index of its entry, which is the same on all nodes, so any
+//! node that has the body can send it. The sender verifies its checksums when it reads the body.
 //!
-//! For example, a [`Fetcher`] asks for the bodies 41 and 42. The peer sends body 41, but says that body 42 is *dead* at
-//! index 90: no file refers to it in the committed state after entry 90. The receiver does not need that body, because
-//! it applies entry 90 before it answers linearizable reads. A body to which a file refers is *live*. If a witness has
-//! freed a live body, it reports the body as unreadable, and never as dead.
+//! A body is *live* while a file refers to it, and *dead* afterwards. For example, a [`Fetcher`] asks for the bodies 41
+//! and 42. The peer sends body 41, but says that body 42 is dead at index 90: no file refers to it in the committed
+//! state after entry 90. The receiver does not need body 42, because it applies entry 90 before it answers linearizable
+//! reads.
+//!
+//! A witness frees even live bodies, up to its *horizon*: the index up to which enough data nodes have them. It reports
+//! such a body as unreadable, and never as dead, so that the receiver asks another node.
 
 use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::published::Published;
@@ -35,7 +38,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const ASKED_MAX: usize = 256;
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
-/// After so many requests for which no node could send some body, [`Fetcher::fetch_missing`] gives up on the rest too.
+/// [`Fetcher::fetch_missing`] goes on after a request for bodies that no node could send, but only so many times.
 const FAILED_REQUESTS_MAX: usize = 16;
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
@@ -44,10 +47,11 @@ const REPAIR_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
-/// The `uncertain` indexes of [`all_missing`] if all bodies in the log can be trusted.
-pub const NONE_UNCERTAIN: Range<u64> = 0..0;
+/// An empty range of indexes, for the parameter `maybe_uncommitted` of [`all_missing`]: every body in the log counts.
+pub const ALL_COMMITTED: Range<u64> = 0..0;
 
-/// Respond to a peer's request for bodies. Reads the disk. Also returns the indexes of the bodies that cannot be read.
+/// Respond to a peer's request for bodies. Reads the disk. Returns the response, and the indexes of the bodies that
+/// cannot be read. If the bodies are large, the response covers only the first ones, and the peer asks again.
 pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<(Message, Vec<LogIndex>)> {
     let mut found = Vec::new();
     let mut bodies = Vec::new();
@@ -95,26 +99,35 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<StoredBody, Stor
         Some(length) => log.read_body(index, 0, length),
         None => Err(StorageError::NoBody { index }),
     };
-    // The state is read afterwards: the body may have been reclaimed meanwhile.
+    // The read fails if the body has just died and was freed. The state is taken after the read, so that it shows this.
     let state = published.state();
-    let is_dead = !state.refers_to(LogIndex(index)) || (read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead));
+    // A deliberate bug for the simulation: a witness calls a live body dead because it has freed the body.
+    let is_called_dead = read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead);
+    let is_dead = !state.refers_to(LogIndex(index)) || is_called_dead;
     // A dead body is not sent even if it could be read, because the receiver may have no space for it.
     if is_dead { Ok(StoredBody::Dead { at: state.applied() }) } else { read.map(StoredBody::Live) }
 }
 
 /// The first [`ASKED_MAX`] of [`all_missing`], found on another thread.
-pub async fn missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> io::Result<Vec<u64>> {
+pub async fn missing(log: &Log, state: &State, from: LogIndex, maybe_uncommitted: Range<u64>) -> io::Result<Vec<u64>> {
     let state = state.clone();
     let log = log.clone();
-    blocking(move || Ok(all_missing(&log, &state, from, uncertain).take(ASKED_MAX).collect())).await
+    blocking(move || Ok(all_missing(&log, &state, from, maybe_uncommitted).take(ASKED_MAX).collect())).await
 }
 
 /// The indexes of the bodies from `from` on to which `state` refers, and which the log lacks.
 ///
-/// The log's own entries at the `uncertain` indexes may never have been committed, so their bodies may be the wrong
-/// ones. At these indexes, only a body that was imported from a peer counts as present.
-pub fn all_missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> impl Iterator<Item = u64> {
-    let is_present = move |index| if uncertain.contains(&index) { log.has_import(index) } else { log.has_body(index) };
+/// The log's own entries at the indexes `maybe_uncommitted` may differ from the committed ones, and so may their
+/// bodies. At these indexes, a body counts as present only if it was *imported*: fetched from a peer, and stored
+/// without its entry.
+pub fn all_missing(
+    log: &Log,
+    state: &State,
+    from: LogIndex,
+    maybe_uncommitted: Range<u64>,
+) -> impl Iterator<Item = u64> {
+    let is_present =
+        move |index| if maybe_uncommitted.contains(&index) { log.has_import(index) } else { log.has_body(index) };
     state.live_bodies(from).map(|index| index.0).filter(move |index| !is_present(*index))
 }
 
@@ -124,7 +137,7 @@ pub struct Fetcher {
     pub peers: Arc<Peers>,
     /// The nodes to ask, the best one first.
     pub sources: Vec<(NodeId, SocketAddr)>,
-    /// The bodies replace damaged ones, so they must have the checksums that are known here.
+    /// Whether the bodies replace damaged ones. A copy is then accepted only if it matches the checksums in this log.
     pub is_repair: bool,
 }
 
@@ -132,37 +145,40 @@ impl Fetcher {
     /// Fetch every body from `from` on that this node needs for `state`, and lacks ([`all_missing`]). Returns the
     /// indexes of those that turn out to be dead.
     ///
-    /// The `uncertain` indexes must all be above the last purged entry. `progress` is called with the bytes of files
-    /// that are still missing. If no node sends some body, the others are fetched before this fails, so that one
-    /// damaged file does not cost the other files a copy.
+    /// The indexes `maybe_uncommitted` must all be above the last purged entry. `retention` tells a witness its
+    /// horizon. `report_remaining` is called from time to time with the bytes of files that are still missing.
+    ///
+    /// If no node can send one of the bodies, this fails, but fetches the other bodies first. So one damaged file does
+    /// not leave the other files with a copy less.
     pub async fn fetch_missing(
         &mut self,
         state: &State,
         retention: &Retention,
         mut from: LogIndex,
-        uncertain: Range<u64>,
-        progress: impl Fn(u64),
+        maybe_uncommitted: Range<u64>,
+        report_remaining: impl Fn(u64),
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
         let used_bytes = |index| state.used_bytes(LogIndex(index));
-        let missing_bytes_from =
-            |log: &Log, from| compute(|| all_missing(log, state, from, uncertain.clone()).map(used_bytes).sum());
+        let missing_bytes_from = |log: &Log, from| {
+            compute(|| all_missing(log, state, from, maybe_uncommitted.clone()).map(used_bytes).sum())
+        };
         let mut remaining: u64 = missing_bytes_from(&self.log, from);
         let mut failures = Vec::new();
         loop {
-            // A witness skips the bodies that it no longer needs: on a slow link, the horizon may rise faster than it
-            // fetches.
-            let first = retention.first_needed(state);
-            if first > from {
-                from = first;
+            // On a slow link, a witness's horizon may rise faster than the witness fetches. It then skips the bodies
+            // that it no longer needs.
+            let first_needed = retention.first_needed(state);
+            if first_needed > from {
+                from = first_needed;
                 remaining = missing_bytes_from(&self.log, from);
             }
-            progress(remaining);
+            report_remaining(remaining);
 
-            // Ask for about one response at a time, so that the progress also moves on a slow link.
+            // Ask only for as many bytes as one response holds, so that even a slow link shows progress.
             let mut wanted = Vec::new();
             let mut wanted_bytes = 0;
-            for index in missing(&self.log, state, from, uncertain.clone()).await? {
+            for index in missing(&self.log, state, from, maybe_uncommitted.clone()).await? {
                 if wanted_bytes < RESPONSE_BYTES_MAX as u64 {
                     wanted.push(index);
                     wanted_bytes += used_bytes(index);
@@ -172,7 +188,7 @@ impl Fetcher {
             from = LogIndex(last + 1);
 
             match self.fetch(wanted).await {
-                Ok(more) => dead.extend(more),
+                Ok(found_dead) => dead.extend(found_dead),
                 Err(e) if e.kind() == io::ErrorKind::NotFound && failures.len() < FAILED_REQUESTS_MAX => {
                     failures.push(e)
                 }
@@ -186,10 +202,11 @@ impl Fetcher {
         }
     }
 
-    /// Fetch these bodies from any node that has them. Returns the dead ones. Fails with `NotFound` if a node has
-    /// responded, but cannot read some.
+    /// Fetch these bodies from any node that has them. Returns the indexes of the dead ones. If a body is still missing
+    /// in the end, and some node has responded that it cannot read that body, the error has the kind `NotFound`.
     pub async fn fetch(&mut self, mut wanted: Vec<u64>) -> io::Result<Vec<u64>> {
         let mut dead = Vec::new();
+        // The error to return if the loop ends without all bodies.
         let mut kind = io::ErrorKind::Other;
         let mut why = "there is no other node".to_string();
         for (position, (node, address)) in self.sources.clone().into_iter().enumerate() {
@@ -212,7 +229,7 @@ impl Fetcher {
         Err(io::Error::new(kind, format!("cannot fetch the body of entry {first}: {why}")))
     }
 
-    /// Ask one node until it has responded for all `wanted` bodies. Those that it could not send remain in `wanted`,
+    /// Ask one node until it has responded for all `wanted` bodies. Stored and dead bodies are removed from `wanted`,
     /// and the dead ones are added to `dead`.
     async fn fetch_from(
         &self,
@@ -221,40 +238,44 @@ impl Fetcher {
         wanted: &mut Vec<u64>,
         dead: &mut Vec<u64>,
     ) -> io::Result<()> {
-        // The bodies that the node cannot read collect at the front of `wanted`. This is their number.
+        // Each request is for the bodies that have no response yet. Those that the node could not send stay at the
+        // front of `wanted`, and are not asked for again. This is their number.
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
-            let (found, body): (Vec<FetchedBody>, _) =
+            let (found, contents): (Vec<FetchedBody>, _) =
                 self.peers.ask((node, address), FETCH_BODIES, &asked, FETCH_TIME).await?;
             let answered = found.len();
             if answered == 0 || answered > asked.len() {
                 return Err(io::Error::other(format!("{answered} responses for {} bodies", asked.len())));
             }
-            let done = self.store(asked, found, body, dead).await?;
-            unreadable += answered - done.len();
-            wanted.retain(|index| !done.contains(index));
+            let settled = self.store(asked, found, contents, dead).await?;
+            unreadable += answered - settled.len();
+            wanted.retain(|index| !settled.contains(index));
         }
         Ok(())
     }
 
-    /// Store the received bodies durably, before the next request. Returns those that are stored or dead now.
+    /// Store the bodies of one response durably, and add the dead ones to `dead`. Returns the indexes of both kinds.
+    ///
+    /// `found` has the peer's result for each of the first `asked` indexes. `contents` has the bytes of the bodies that
+    /// were sent, one after the other.
     async fn store(
         &self,
         asked: &[u64],
         found: Vec<FetchedBody>,
-        mut body: Bytes,
+        mut contents: Bytes,
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
-        if self.log.free_space().with_reserve < body.len() as u64 {
+        if self.log.free_space().with_reserve < contents.len() as u64 {
             return Err(disk_full("a peer's bodies"));
         }
         let mut imports = Vec::new();
         let mut settled = BTreeSet::new();
-        for (&index, found) in asked.iter().zip(found) {
-            match found {
+        for (&index, result) in asked.iter().zip(found) {
+            match result {
                 FetchedBody::Here { length } => {
-                    let bytes = messages::take(&mut body, length as usize).map_err(io_error)?;
+                    let bytes = messages::take(&mut contents, length as usize).map_err(io_error)?;
                     if self.is_repair && !self.has_known_checksums(index, bytes.clone()).await? {
                         tracing::warn!(
                             "a peer sent another body of entry {index} than the one whose checksums are known here"
@@ -272,7 +293,8 @@ impl Fetcher {
             }
             settled.insert(index);
         }
-        messages::taken(&body).map_err(io_error)?;
+        // The response is malformed if bytes are left over.
+        messages::taken(&contents).map_err(io_error)?;
         for imported in imports {
             imported.await?;
         }

@@ -6,8 +6,8 @@
 //! leaves Raft and ends. If the hashes differ and no majority agrees, the operator is informed and all nodes continue,
 //! because two of five nodes that agree may both be wrong.
 //!
-//! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So
-//! with more than 2000 entries per second, a difference is noticed after more entries, but not later.
+//! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So a
+//! busy cluster applies more than that number of entries between two comparisons.
 
 use crate::base::errors::ReplicaFailure;
 use crate::base::pauses::until_next;
@@ -43,20 +43,28 @@ enum Verdict {
     Diverged(u128),
 }
 
-/// Compare this node's state again and again. The result of each comparison is stored in `last`, for the node's status.
-pub async fn run(raft: Raft, parts: Arc<Parts>, last: Arc<Mutex<Comparison>>) {
-    // The index and the time of the previous comparison.
-    let mut before: Option<(LogIndex, Instant)> = None;
+/// One comparison that this node has begun.
+#[derive(Clone, Copy)]
+struct Compared {
+    index: LogIndex,
+    at: Instant,
+}
+
+/// Compare this node's state again and again. The result of each comparison is stored in `last_result`, for the node's
+/// status.
+pub async fn run(raft: Raft, parts: Arc<Parts>, last_result: Arc<Mutex<Comparison>>) {
+    let mut previous: Option<Compared> = None;
     loop {
         until_next(LOOK_EVERY).await;
         let applied = parts.published.applied();
-        let is_due = before.is_none_or(|(compared, at)| {
-            let behind = applied.0.saturating_sub(compared.0);
-            behind >= COMPARE_ENTRIES || (behind > 0 && at.elapsed() >= COMPARE_TIME)
+        let is_due = previous.is_none_or(|previous| {
+            let new_entries = applied.0.saturating_sub(previous.index.0);
+            new_entries >= COMPARE_ENTRIES || (new_entries > 0 && previous.at.elapsed() >= COMPARE_TIME)
         });
         if is_due && applied.0 > 0 {
-            before = Some((applied, Instant::now()));
-            if let Some(why) = compare(&parts, &last, applied).await {
+            previous = Some(Compared { index: applied, at: Instant::now() });
+            let divergence = compare(&parts, &last_result, applied).await;
+            if let Some(why) = divergence {
                 return stop_diverged(&raft, &parts, why).await;
             }
         }
@@ -64,11 +72,13 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, last: Arc<Mutex<Comparison>>) {
 }
 
 /// Compare the states after the entry `index`. Returns an explanation if this node has diverged.
-async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Option<String> {
+async fn compare(parts: &Parts, last_result: &Mutex<Comparison>, index: LogIndex) -> Option<String> {
     let Parts { own: node, peers, published, .. } = parts;
+    // Only the hashes of the latest entries are kept. Without its own hash, the node waits for the next comparison.
     let own = published.hash_at(index)?;
     let voters = parts.voters();
 
+    // A voter is left out if it does not respond, or does not know its hash at this index.
     let other_voters = peers.others().into_iter().filter(|(peer, _)| voters.all().contains(peer));
     let asked = other_voters.map(async |(peer, address)| {
         let (hash, _): (Option<u128>, _) = peers.ask((peer, address), HASH_AT, &index, ANSWER_TIME).await.ok()?;
@@ -80,7 +90,7 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
     }
 
     let (agree, differ) = hashes.keys().copied().partition(|voter| hashes[voter] == own);
-    *last.lock() = Comparison { index: index.0, agree, differ };
+    *last_result.lock() = Comparison { index: index.0, agree, differ };
     match decide(own, &hashes, &voters) {
         Verdict::Continue => None,
         Verdict::Undecided => {

@@ -3,16 +3,20 @@
 //! Such a node cannot accept the entries that delete the files, and has no space for the new contents beside the old
 //! ones. So it asks the leader which of its bodies are *dead*: no file refers to them in the leader's applied state.
 //!
-//! Freeing them is safe although the node's own, older state refers to them:
+//! All other bodies are *live*.
+//!
+//! Freeing dead bodies is safe although the node's own, older state refers to them:
 //!
 //! * The leader's state is committed, and a dead body never becomes live again. No later leader or crash undoes that.
 //! * The node applies at least that state before it answers a linearizable read, or serves as the leader.
 //! * A stale read of a freed body fails as with any missing body. It never returns other bytes.
-//! * A later leader may send an older snapshot. The [install](super::install) does not need the freed bodies.
+//! * A later leader may send an older Raft snapshot, which still refers to freed bodies. The [install](super::install)
+//!   of a snapshot does not need the bodies of entries that this node has applied.
 //!
-//! Cost: until the node has caught up, its disk alone lacks the old contents of those files. So it frees them only if
-//! it has run out of space, and the leader's files fit afterwards. That is an estimate: clients may write more, and a
-//! few small bodies free no space. The node also cannot send freed bodies to a second node that lags.
+//! Cost: until the node has caught up, its own state refers to contents that its disk lacks. So the node frees such
+//! bodies only if it has run out of space, and the leader's files fit afterwards. Whether they fit is an estimate:
+//! clients may write more, and a few small bodies free no space. The node also cannot send freed bodies to a second
+//! node that lags.
 
 use crate::base::blocking::{blocking, compute, io_error};
 use crate::members::disks::RECORD_BYTES;
@@ -34,20 +38,20 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 /// The shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// Respond to a peer: those of the bodies that are dead in this state.
+/// On the leader: those of the bodies `indexes` that are dead in this state.
 pub fn among(state: &State, mut indexes: Vec<u64>) -> Vec<u64> {
     indexes.retain(|index| LogIndex(*index) <= state.applied() && !state.refers_to(LogIndex(*index)));
     indexes
 }
 
-/// Respond to a peer: the disk space of the live bodies from `from` on.
+/// On the leader: the disk space of the live bodies from the index `from` on.
 pub fn live_bytes(log: &Log, state: &State, from: LogIndex) -> u64 {
-    // A witness has freed most bodies, so it can only count the bytes that files use of them.
+    // A leader that is a witness has freed most bodies. For those, it counts only the bytes that files use.
     let body_bytes = |index: LogIndex| stored_bytes(log, index.0).unwrap_or_else(|| state.used_bytes(index));
     state.live_bodies(from).map(body_bytes).sum()
 }
 
-/// Free dead bodies whenever this node has refused data for lack of space.
+/// Free dead bodies whenever this node has had no space for the leader's entries or Raft snapshot.
 pub async fn run(parts: Arc<Parts>) {
     loop {
         parts.disks.shortage().await;
@@ -62,7 +66,7 @@ pub async fn run(parts: Arc<Parts>) {
     }
 }
 
-/// Whether the leader says that this body is dead.
+/// Whether the leader says that this body is dead. `false` also if no leader responds.
 pub async fn is_dead(parts: &Parts, index: u64) -> bool {
     let indexes = vec![index];
     ask_leader(parts, DEAD_BODIES, &indexes).await.is_ok_and(|dead| dead == Some(indexes))
@@ -76,19 +80,24 @@ async fn free(parts: &Parts) -> io::Result<u64> {
         let stored = parts.log.stored_bodies(from, ASKED_MAX);
         let Some(last) = stored.last() else { break };
         from = last + 1;
-        dead.extend(ask_leader::<Vec<u64>>(parts, DEAD_BODIES, &stored).await?.unwrap_or_default());
+        if let Some(found_dead) = ask_leader::<Vec<u64>>(parts, DEAD_BODIES, &stored).await? {
+            dead.extend(found_dead);
+        }
     }
+    // A deliberate bug for the simulation: nothing is freed, so a full node cannot catch up.
     if bugs::is_enabled(Bug::FullNodeKeepsDeadBodies) {
         dead.clear();
     }
 
-    // Wait for an install, which relies on the bodies that it has found in the log, and changes which ones are needed.
+    // The install of a Raft snapshot relies on the bodies that it has found in the log, and changes which bodies this
+    // node needs. It holds this lock meanwhile, as does everything that frees space.
     let space = parts.space.clone().lock_owned().await;
-    // This node's own, older state may still need some of the dead bodies. Those are freed only if the node can then
-    // catch up.
+    // First free the dead bodies that this node's own, older state does not need either.
     let (needed, unneeded): (Vec<u64>, Vec<u64>) =
         compute(|| dead.into_iter().partition(|index| parts.needs_body(LogIndex(*index))));
     let mut bytes = discard(parts, &unneeded, space).await?;
+
+    // Free the others only if the node can then catch up.
     if !needed.is_empty() && can_catch_up_without(parts, &needed).await? {
         let space = parts.space.clone().lock_owned().await;
         bytes += discard(parts, &needed, space).await?;
@@ -100,32 +109,38 @@ async fn free(parts: &Parts) -> io::Result<u64> {
 async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
     let log = &parts.log;
     let state = parts.published.state();
+    // To catch up, the node needs the live bodies of the entries that it has not applied. A witness needs even fewer.
     let from = parts.retention.first_needed(&state).max(LogIndex(state.applied().0 + 1));
-    let Some(live) = ask_leader::<u64>(parts, LIVE_BYTES, &from).await? else { return Ok(false) };
+    let Some(needed_bytes) = ask_leader::<u64>(parts, LIVE_BYTES, &from).await? else { return Ok(false) };
     let bytes_of = |indexes: &[u64]| indexes.iter().filter_map(|index| stored_bytes(log, *index)).sum();
-    let fetched = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
+    // An earlier attempt to install a Raft snapshot may have fetched some of these bodies.
+    let fetched_bytes = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
+    let lacking_bytes = needed_bytes.saturating_sub(fetched_bytes);
+
+    // The log keeps a reserve of disk space. `all` includes the whole reserve, and `with_reserve` the part of it that
+    // bodies may use.
     let space_after = log.free_space_after(compute(|| bytes_of(dead)));
     let gains_space = space_after.all > log.free_space().all;
-    let lacking = live.saturating_sub(fetched);
-    Ok(gains_space && space_after.with_reserve >= lacking)
+    Ok(gains_space && space_after.with_reserve >= lacking_bytes)
 }
 
-/// The disk space of a body with its record. `None`: the log lacks the body.
+/// The disk space of a body, with the headers that the log adds. `None`: the log lacks the body.
 fn stored_bytes(log: &Log, index: u64) -> Option<u64> {
     log.body_length(index).map(|length| u64::from(length) + RECORD_BYTES as u64)
 }
 
-/// Remove these bodies from the log, and reclaim their space. Returns their bytes. `space` is the lock
-/// [`Parts::space`].
+/// Remove these bodies from the log, and return their space to the file system. Returns their bytes. `space` is the
+/// lock [`Parts::space`], which this releases.
 async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io::Result<u64> {
     let bytes = compute(|| parts.log.discard_bodies(dead));
+    // A running backup reads from a view, an older state, which is useless once one of its bodies is gone.
     let is_affected = |view: &Arc<State>| dead.iter().any(|index| view.refers_to(LogIndex(*index)));
     if compute(|| parts.views.states().iter().any(is_affected)) {
         tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
         parts.views.end_all();
     }
-    // The space is reclaimed here, because housekeeping may never get to it. Housekeeping does not wait for the lock,
-    // and the repeated attempts to install a snapshot hold it nearly always.
+    // Usually the housekeeping task returns space to the file system. But it skips that step while the lock is held,
+    // and on a full node, the repeated attempts to install a Raft snapshot hold the lock nearly always.
     let log = parts.log.clone();
     blocking(move || {
         let keeps_all_other_bodies = |_| true;

@@ -1,7 +1,9 @@
-//! Receiving a snapshot of the leader: the items, then the missing bodies, then openraft installs it.
+//! How a follower receives and installs a Raft snapshot of the leader.
 //!
-//! A follower gets a snapshot when it lacks entries that the leader has purged. The left side shows the leader's
-//! messages, and the right side what a task of the follower does. The leader then polls for the result.
+//! A follower gets a Raft snapshot when it lacks entries that the leader has purged. The leader sends the state in
+//! parts of bounded size, the *items*. The state refers to bodies but does not contain them, so the follower fetches
+//! those itself. Below, the left side shows the leader's messages, and the right side what a task of the follower does.
+//! The leader then polls for the result.
 //!
 //! ```text
 //! begin ─ items ─ items ─ … ─ end │ import: each item becomes a part of the state at once
@@ -10,22 +12,28 @@
 //!                                 │ install: openraft truncates the log; the file is renamed; the state is replaced
 //! ```
 //!
-//! This order makes it safe against crashes. Until the rename, the disk contains the old log and the old snapshot, a
-//! file that the next start removes, and some bodies without references, which are reclaimed. After the rename,
-//! every fetched body is durable.
+//! This order is safe against crashes. Until the rename, the disk contains the old log and the old Raft snapshot, a
+//! file that the next start removes, and some bodies without references, which are freed later. After the rename, every
+//! fetched body is durable.
 //!
-//! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees
-//! [dead bodies](super::dead_bodies), and the next transfer gets further.
+//! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees its
+//! [dead bodies](super::dead_bodies), to which no file refers in the leader's state, and the next transfer gets
+//! further.
 //!
-//! The bodies of entries that this node has applied are never fetched, even if the snapshot refers to them and they are
-//! missing. The node may have freed them as dead. After a power failure, the leader may not know that they are dead
-//! until it has committed entries again, for which it may need this node. Fetching them might not fit on the disk, and
-//! a witness cannot send them. If such a body was lost instead, reads and the scrub repair it, as without a transfer.
+//! The bodies of entries that this node has applied are never fetched, even if they are missing and the Raft snapshot
+//! refers to them. Otherwise the cluster could deadlock:
+//!
+//! 1. This node frees a body, because the leader says that it is dead.
+//! 2. After a power failure, the leader restarts with an older state, in which a file still refers to the body.
+//! 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness. So the install fails.
+//! 4. The leader finds the body dead again only when it commits entries, and its majority may need this node.
+//!
+//! If such a body is missing because of damage, reads and the scrub repair it, as they do without a transfer.
 //!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
-//! transfer starts again, but most of the bodies have arrived by then.
+//! transfer starts again, but keeps the bodies that have arrived.
 
-use super::bodies::{Fetcher, NONE_UNCERTAIN, all_missing};
+use super::bodies::{ALL_COMMITTED, Fetcher, all_missing};
 use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::types::*;
 use crate::parts::Parts;
@@ -47,7 +55,7 @@ const QUEUED_ITEMS_MAX: usize = 2;
 /// A sender that has been silent for so long counts as dead.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Receives the leader's snapshots.
+/// Receives the leader's Raft snapshots.
 #[derive(Default)]
 pub struct Installer {
     current: Mutex<Option<Installation>>,
@@ -60,8 +68,8 @@ struct Installation {
     number: u64,
     /// The sequence number that the next message of items must have.
     next_sequence: u64,
-    /// Passes the bodies of the messages to the task. An empty one marks the end. If the channel closes without it, the
-    /// transfer has broken.
+    /// Passes the encoded items of each message to the task. A message without items marks the end. If the channel
+    /// closes before that message, the transfer has broken.
     items: mpsc::Sender<Bytes>,
     progress: watch::Receiver<Progress>,
     /// Ends the install when the transfer is replaced.
@@ -69,11 +77,11 @@ struct Installation {
 }
 
 impl Installation {
-    /// The progress of the install. An install that ended without a result has panicked.
+    /// The progress of the install. Fails if its task has ended without a result, which means that it has panicked.
     fn progress(&self) -> io::Result<Progress> {
-        let ended = self.progress.has_changed().is_err();
+        let has_task_ended = self.progress.has_changed().is_err();
         match self.progress.borrow().clone() {
-            Progress::Working { .. } if ended => Err(given_up()),
+            Progress::Working { .. } if has_task_ended => Err(given_up()),
             progress => Ok(progress),
         }
     }
@@ -88,18 +96,19 @@ impl Installer {
         from: NodeId,
         begin: SnapshotBegin,
     ) -> io::Result<Progress> {
-        // The sender no longer leads, and learns that from the vote.
+        // If this node knows a higher vote, the sender no longer leads. `Installed` ends the transfer in that case too,
+        // and the vote in it makes the sender step down.
         let own_vote = parts.metrics.now().vote;
         if own_vote > Vote::from(begin.vote) {
             return Ok(Progress::Installed { vote: own_vote.into() });
         }
 
-        // This node has applied everything that the snapshot contains, so it needs no transfer.
+        // If this node has applied everything that the Raft snapshot contains, it needs no transfer.
         let applied = parts.published.applied().0;
         if applied > 0 && begin.meta.last.index <= applied {
-            let vote = accept(raft, begin.vote.into()).await?;
-            // Sync the log, because the leader will count the snapshot's entries as stored here. Entries are applied
-            // before they are durable, and the response to a heartbeat does not wait for them either.
+            let vote = follow(raft, begin.vote.into()).await?;
+            // The leader will count the Raft snapshot's entries as stored here, but an applied entry may not be durable
+            // yet. So sync the log with an empty append. A deliberate bug for the simulation skips that.
             if !bugs::is_enabled(Bug::InstalledBeforeSync) {
                 durable(|done| parts.log.append(Vec::new(), done)).await?;
             }
@@ -117,12 +126,13 @@ impl Installer {
             progress,
             _stop: stop.clone().drop_guard(),
         };
-        // This drops the former transfer, which stops it and unlocks the space.
+        // This drops the former transfer, which cancels its task.
         *self.current.lock().await = Some(transfer);
         let raft = raft.clone();
         let parts = parts.clone();
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let installed = install(&raft, &parts, from, begin, queue).await;
+            // Wake the task that frees dead bodies.
             if installed.as_ref().is_err_and(is_full) {
                 parts.disks.note_shortage();
             }
@@ -137,6 +147,7 @@ impl Installer {
 
     /// Respond to a later message: items, their end, or a question about the progress.
     pub async fn proceed(&self, from: NodeId, message: &Message) -> io::Result<Progress> {
+        // Each message names its transfer by number. Only messages with items also have a sequence number.
         let (number, sequence) = match message.kind {
             messages::SNAPSHOT_ITEMS => {
                 let SnapshotItems { transfer, sequence } = messages::header(message).map_err(io_error)?;
@@ -154,7 +165,7 @@ impl Installer {
             current.next_sequence += 1;
         }
         if message.kind != messages::SNAPSHOT_PROGRESS {
-            // If the import has ended, its progress contains the reason.
+            // Items and their end go to the task. Sending fails if the task has ended, and its progress then says why.
             let _ = current.items.send(message.body.clone()).await;
         }
         current.progress()
@@ -165,9 +176,11 @@ fn given_up() -> io::Error {
     io::Error::other("this snapshot transfer was given up; start again")
 }
 
-/// Let openraft handle the leader's vote as that of a heartbeat. Returns this node's vote afterwards: the leader's, or
-/// a higher one. The leader treats the response as that of a follower, so this node must have become one.
-async fn accept(raft: &Raft, leader: Vote) -> io::Result<Vote> {
+/// Become a follower of the leader with this vote, by passing a heartbeat to openraft. Returns this node's vote
+/// afterwards: the leader's, or a higher one.
+///
+/// The leader takes the response to a Raft snapshot as that of its follower, even if nothing was installed.
+async fn follow(raft: &Raft, leader: Vote) -> io::Result<Vote> {
     let heartbeat = AppendRequest { vote: leader, prev_log_id: None, entries: Vec::new(), leader_commit: None };
     match raft.append_entries(heartbeat).await.map_err(io_error)? {
         Err(openraft::raft::AppendError::HigherVote(higher)) => Ok(higher),
@@ -185,41 +198,51 @@ async fn install(
     begin: SnapshotBegin,
     queue: mpsc::Receiver<Bytes>,
 ) -> io::Result<Vote> {
+    // Until the new state is published, the fetched bodies look unused. This lock keeps other tasks from freeing them.
     let space = parts.space.clone().lock_owned().await;
-    let (state, bytes) = import(&begin, queue).await?;
+    let (state, item_bytes) = import(&begin, queue).await?;
     let meta = begin.meta.snapshot_meta().map_err(io_error)?;
 
     let log = parts.log.clone();
     let nodes = parts.peers.addresses_of(&meta.last_membership).into_iter();
     let mut sources: Vec<_> = nodes.filter(|(node, _)| *node != parts.own).collect();
-    // The sender of the snapshot is asked first.
+    // The sender of the Raft snapshot is asked first.
     sources.sort_by_key(|(node, _)| *node != from);
     let mut fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
 
+    // While `copying` exists, the node's status shows how many bytes remain to be fetched.
     let copying = parts.catching_up.begin_copy(parts.own);
-    let unapplied = LogIndex(parts.published.applied().0 + 1);
-    // No unapplied entry is trusted, not even one that a leader appends meanwhile. It may be truncated again, and its
-    // body with it, whereas fetched bodies remain.
-    let uncertain = unapplied.0..u64::MAX;
+    let first_unapplied = LogIndex(parts.published.applied().0 + 1);
+    // The log may have bodies of entries that are not applied here, also of entries that a leader appends meanwhile.
+    // Such an entry may be uncommitted, and be truncated with its body. So these bodies are fetched all the same:
+    // fetched bodies survive a truncation.
+    let maybe_uncommitted = first_unapplied.0..u64::MAX;
+    // A deliberate bug for the simulation: a witness believes that it needs none of the bodies.
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
         parts.retention.hear(state.applied());
     }
-    let progress = |remaining| copying.note(remaining);
-    let mut dead = fetcher.fetch_missing(&state, &parts.retention, unapplied, uncertain, progress).await?;
-    // The missing bodies of applied entries are not fetched, and must not fail the install.
-    let first = parts.retention.first_needed(&state);
-    compute(|| dead.extend(all_missing(&log, &state, first, NONE_UNCERTAIN).take_while(|index| *index < unapplied.0)));
+    let report_remaining = |bytes| copying.note(bytes);
+    let mut dead =
+        fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
-    // The log estimates the size from its own snapshot, which may be small. The new file is about as long as its items.
-    let (free, needed) = log.space_for_snapshot();
-    if free < needed.max(bytes + bytes / 8) {
+    // The missing bodies of applied entries were not fetched. They count as dead, so that they do not fail the install.
+    let first_needed = parts.retention.first_needed(&state);
+    compute(|| {
+        let missing = all_missing(&log, &state, first_needed, ALL_COMMITTED);
+        dead.extend(missing.take_while(|index| *index < first_unapplied.0));
+    });
+
+    // The log estimates the size of a Raft snapshot from its last one, which may be much smaller. The new file is about
+    // as long as the received items, and an eighth is added as a margin.
+    let (free_bytes, estimated_bytes) = log.space_for_snapshot();
+    if free_bytes < estimated_bytes.max(item_bytes + item_bytes / 8) {
         return Err(disk_full("a peer's snapshot"));
     }
 
-    // The lock on the space moves into the closure, so that the next transfer waits for it even if this task is
-    // cancelled.
+    // The closure goes on writing even if this task is cancelled. So it owns the lock `space`, and the next transfer
+    // waits for it.
     let staged = blocking(move || {
-        snapshot::check_bodies(&log, &state, first, &dead)?;
+        snapshot::check_bodies(&log, &state, first_needed, &dead)?;
         let staged = snapshot::stage(&log, &begin.meta, &state)?;
         Ok(Received { state, dead, staged, space })
     });
@@ -238,6 +261,7 @@ async fn import(begin: &SnapshotBegin, mut queue: mpsc::Receiver<Bytes>) -> io::
             Ok(None) => return Err(io::Error::other("the transfer has broken")),
             Err(_) => return Err(io::Error::other("the sender is silent")),
         };
+        // A message without items marks the end.
         if body.is_empty() {
             let meta = begin.meta.clone();
             let state = blocking(move || snapshot::finish(importer, &meta)).await?;

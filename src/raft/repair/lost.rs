@@ -1,7 +1,10 @@
-//! Bodies that a recovered cluster lacks, because its node was catching up when the others were lost.
+//! Remembers the bodies that a cluster has lost in a recovery.
 //!
-//! The scrub may take days to get to them, and a restart forgets its findings. So `keelfs recover` writes the sidecar
-//! file `lost`, and the node reports these bodies from each start on, until no file refers to them.
+//! When a majority of the nodes is gone, `keelfs recover` restarts the cluster from one remaining node. If that node
+//! was still catching up, files may refer to bodies that it has never received. The scrub would find these bodies
+//! missing, but may take days to reach them, and a restart forgets its findings. So `keelfs recover` writes the small
+//! file `lost` beside the log, a *sidecar file*. After each start, the node reads it and reports the lost bodies, until
+//! no file refers to them.
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
@@ -20,7 +23,7 @@ pub struct LostRange {
     pub count: u64,
 }
 
-/// The live bodies that the log lacks, in order. Reads the disk.
+/// The bodies in this range to which files refer and which the log lacks, in order. Reads the disk.
 pub fn find(log: &Log, state: &State, within: RangeInclusive<LogIndex>) -> Vec<LogIndex> {
     let live = state.live_bodies(*within.start()).take_while(|index| within.contains(index));
     live.filter(|index| log.lacks_body(index.0)).collect()
@@ -38,5 +41,8 @@ pub fn save(log: &Log, lost: &[LogIndex]) -> io::Result<()> {
 pub async fn load(log: &Log) -> Option<LostRange> {
     let log = log.clone();
     let Ok(Some(bytes)) = blocking(move || Ok(log.read_sidecar(LOST_FILE))).await else { return None };
-    codec::decode::<Option<LostRange>>(LOST_FILE, &bytes).ok().flatten()
+    match codec::decode::<Option<LostRange>>(LOST_FILE, &bytes) {
+        Ok(Some(range)) => Some(range),
+        Ok(None) | Err(_) => None,
+    }
 }

@@ -1,21 +1,24 @@
 //! The scrub reads and verifies everything that is stored, before it is needed.
 //!
 //! A disk can damage data that nobody reads for years, until the other copies are damaged too. So a *pass* of the scrub
-//! reads the log, the bodies to which files refer, and the newest snapshot, in this order, from the disk and not from
-//! the page cache. Each damaged or missing part is a *finding*, and is repaired at once: entries and bodies are fetched
-//! from peers and appended again, and a snapshot is built from the state in memory.
+//! reads the log, the bodies to which files refer, and the newest Raft snapshot, in this order, from the disk and not
+//! from the page cache. Each damaged or missing part is a *finding*, and is repaired at once: entries and bodies are
+//! fetched from peers and appended again, and a snapshot is built from the state in memory.
 //!
 //! The daily pass reads slowly, so that the disk has little additional work, and continues after a restart. A pass that
 //! a user has requested covers everything at full speed, and may be asked not to repair.
 //!
-//! The node's status lists the findings of the current or last pass. It adds the unrepaired bodies that reads and
-//! earlier passes have found, and those that a recovery has [`lost`]. Such damage is reported until no file needs the
-//! body.
+//! The node's status lists damage from three sources, each until no file needs the damaged body:
 //!
-//! Deliberately absent: the headers and trailers of segment files. The next start reads them. It does not need both,
-//! and refuses without either. Nothing else is lost, because every entry is on a majority of the nodes.
+//! * the findings of the current or last pass;
+//! * the *known damage*: unrepaired bodies that reads and earlier passes have found;
+//! * the bodies that were missing when `keelfs recover` restarted the cluster ([`lost`]).
+//!
+//! Deliberately absent: a check of the headers and trailers of segment files. The next start reads them, and needs only
+//! one of the two for each segment. If both are damaged, the node refuses to start, but no data is lost, because every
+//! entry is on a majority of the nodes.
 
-use super::bodies::{NONE_UNCERTAIN, fetch_body, missing};
+use super::bodies::{ALL_COMMITTED, fetch_body, missing};
 use super::scrub_progress::{ScrubProgress, load_damage, save_damage};
 use super::{dead_bodies, lost};
 use crate::base::blocking::{blocking, compute, io_error};
@@ -43,12 +46,12 @@ const SAVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const LOST_INTERVAL: Duration = Duration::from_millis(500);
 /// The most findings of one pass that are kept in full.
 const FINDINGS_MAX: usize = 32;
-/// The most unrepaired entries that a pass remembers. Damage in further ones is reported until the next pass, even if
-/// their files are deleted.
+/// The most unrepaired entries that a pass remembers, so that it can drop their findings when their files are deleted.
+/// Damage in further entries is reported until the next pass.
 const UNREPAIRED_MAX: usize = 10_000;
 /// The most files that a finding names.
 const FILES_MAX: usize = 3;
-/// How long building a snapshot may take.
+/// How long building a Raft snapshot may take.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
 /// The most requested passes that wait.
 const DEMANDS_MAX: usize = 4;
@@ -70,7 +73,7 @@ struct UnrepairedEntry {
 #[derive(Clone, Default)]
 struct LostBodies {
     count: u64,
-    /// The findings of the first ones.
+    /// The findings of at most [`FINDINGS_MAX`] of these bodies.
     findings: Vec<Finding>,
 }
 
@@ -79,8 +82,8 @@ struct LostBodies {
 pub struct ScrubHandle {
     /// The counts and findings of the current or last pass.
     status: Arc<Mutex<ScrubStatus>>,
-    /// The first unrepaired bodies that reads and passes have found. They are reported also after a restart, and
-    /// while the next pass has not reached them, which may take days.
+    /// The known damage, of at most [`FINDINGS_MAX`] bodies. A restart or a new pass clears `status`, and the pass may
+    /// take days to reach these bodies again. They are reported from here meanwhile.
     known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
     /// The entries that `status` counts as damaged and not repaired.
     unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,
@@ -102,12 +105,13 @@ impl ScrubHandle {
 
         for finding in lost.findings.iter().chain(known.values()) {
             let is_listed = status.findings.iter().any(|listed| listed.what == finding.what);
-            if !is_listed && !has_many_findings(&status) {
+            if !is_listed && !is_list_full(&status) {
                 status.findings.push(finding.clone());
             }
         }
 
         // One damaged body can be in several of these counts, so their sum would be too high.
+        // `mended` means repaired.
         let listed = status.findings.iter().filter(|finding| !finding.mended).count();
         let unrepaired = lost.count.max(listed as u64).max(known.len() as u64);
         status.damaged = status.damaged.max(status.mended + unrepaired);
@@ -142,10 +146,11 @@ impl ScrubHandle {
                 findings.push(Finding { what, files: files_of(parts, index).await, mended: false });
             }
             *self.lost.lock() = LostBodies { count: bodies.len() as u64, findings };
-            // Each finding looks at all extents, so the pause grows with the time that this took.
+            // Finding the files of a body looks at all extents, so the pause grows with the time that this took.
             tokio::time::sleep(LOST_INTERVAL.max(10 * begun.elapsed())).await;
             compute(|| bodies.retain(|index| parts.needs_body(*index)));
         }
+        // No file needs a lost body any more, so end the report, and clear the record on disk.
         *self.lost.lock() = LostBodies::default();
         compute(|| lost::save(&parts.log, &[]))
     }
@@ -160,7 +165,7 @@ impl ScrubHandle {
             return;
         }
         let Some(finding) = finding_of(parts, index).await else { return };
-        // The body may have been reclaimed meanwhile.
+        // The files may have been deleted during the check, and the body freed. That is no damage.
         if parts.needs_body(index) && parts.log.has_body(index.0) {
             tracing::warn!("a read has found: {}; files {:?}", finding.what, finding.files);
             self.add_known(parts, index, finding).await;
@@ -190,7 +195,7 @@ impl ScrubHandle {
         }
     }
 
-    /// Verifies the known damage again, because a body can also be repaired outside a pass.
+    /// Verify the known damage again, and forget the bodies that are intact now. A read may have had them repaired.
     async fn forget_repaired(&self, parts: &Parts) {
         let indexes: Vec<_> = self.known.lock().keys().copied().collect();
         for index in indexes {
@@ -201,7 +206,7 @@ impl ScrubHandle {
         self.save_known(parts).await;
     }
 
-    /// When a pass last ended, since 1970.
+    /// When a pass last ended, in seconds since 1970. `None`: none has ended yet.
     pub fn ended_seconds(&self) -> Option<u64> {
         self.progress.lock().ended_seconds
     }
@@ -217,9 +222,10 @@ impl ScrubHandle {
     }
 }
 
-/// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
+/// Start the scrub's task, which runs until the replica stops. `rate` is the bytes per second of the daily pass. With a
+/// rate of 0, there is no daily pass.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
-    let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
+    let (demands, queue) = mpsc::channel(DEMANDS_MAX);
     let handle = ScrubHandle {
         status: Arc::default(),
         known: Arc::default(),
@@ -233,29 +239,29 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let shared = handle.clone();
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
-        futures_util::join!(lost, shared.load_known(&parts), run(&raft, &parts, &shared, rate, wanted))
+        futures_util::join!(lost, shared.load_known(&parts), run(&raft, &parts, &shared, rate, queue))
     }));
     handle
 }
 
 /// Run the daily passes and the requested ones, one at a time.
-async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
+async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut queue: mpsc::Receiver<Demand>) {
     let ScrubHandle { status, progress, .. } = shared;
     let loaded = ScrubProgress::load(&parts.log).await;
     *progress.lock() = loaded;
     let was_interrupted = loaded.next.is_some();
-    let mut next = Instant::now() + if was_interrupted { Duration::ZERO } else { FIRST_AFTER };
+    let mut next_daily_pass = Instant::now() + if was_interrupted { Duration::ZERO } else { FIRST_AFTER };
     loop {
         let pass_when_due = async {
-            tokio::time::sleep_until(next.into()).await;
-            next = Instant::now() + PASS_EVERY;
+            tokio::time::sleep_until(next_daily_pass.into()).await;
+            next_daily_pass = Instant::now() + PASS_EVERY;
             let from = *progress.lock();
             Pass { raft, parts, shared, repair: true, rate: Some(rate) }.run(from).await;
         };
         // A request cancels a daily pass that is in progress.
         tokio::select! {
             () = pass_when_due, if rate > 0 => {}
-            demand = wanted.recv() => {
+            demand = queue.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
                 Pass { raft, parts, shared, repair, rate: None }.run(ScrubProgress::default()).await;
                 status.lock().demand_done = number;
@@ -287,6 +293,7 @@ enum DamageOutcome {
 impl Pass<'_> {
     /// Run the pass to its end, beginning at `from`.
     async fn run(&self, from: ScrubProgress) {
+        // Reset the status. A pass that continues after a restart begins with the damage that it has counted before.
         {
             let mut status = self.shared.status.lock();
             self.shared.unrepaired.lock().clear();
@@ -305,7 +312,7 @@ impl Pass<'_> {
         self.shared.forget_repaired(self.parts).await;
 
         let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
-        self.remember(ScrubProgress { ended_seconds, ..ScrubProgress::default() }).await;
+        self.save_progress(ScrubProgress { ended_seconds, ..ScrubProgress::default() }).await;
         let mut status = self.shared.status.lock();
         status.running = false;
         status.passes += 1;
@@ -314,7 +321,7 @@ impl Pass<'_> {
         }
     }
 
-    async fn remember(&self, progress: ScrubProgress) {
+    async fn save_progress(&self, progress: ScrubProgress) {
         *self.shared.progress.lock() = progress;
         progress.save(&self.parts.log).await;
     }
@@ -327,8 +334,9 @@ impl Pass<'_> {
 
     /// Try the ways to repair a damaged entry, one after the other. Returns whether the damage is gone.
     async fn repair(&self, index: u64, damage: &StorageError) -> bool {
-        // If the entry is in the log, get a copy of it from a peer.
-        let has_copy = entries::repair(self.parts, index, damage, Duration::ZERO).await.is_ok();
+        // If the entry is not purged, get a copy of it from a peer. Each peer is asked only once.
+        let patience = Duration::ZERO;
+        let has_copy = entries::repair(self.parts, index, damage, patience).await.is_ok();
         if has_copy && self.is_intact(index).await {
             return true;
         }
@@ -339,7 +347,8 @@ impl Pass<'_> {
             return true;
         }
 
-        // No other node has the entry any more, so purge it. Then only a body to which a file refers must be intact.
+        // No other node has the entry any more. Purge it here too, which removes a damaged header or command. After
+        // that, only its body must be intact, and only if a file refers to the body.
         let is_purged = self.purge_to(index, damage).await;
         is_purged && (!is_needed(self.parts, index) || self.is_intact(index).await)
     }
@@ -351,10 +360,12 @@ impl Pass<'_> {
         verified.is_ok() && self.parts.log.next_stored(index) == Some(index)
     }
 
-    /// Write a snapshot that covers this entry, and purge the log up to it. `false`: not possible now.
+    /// Write a Raft snapshot that covers this entry, and purge the log up to the entry. Returns whether the entry is
+    /// purged.
     async fn purge_to(&self, index: u64, damage: &StorageError) -> bool {
         let deadline = Instant::now() + SNAPSHOT_TIME;
         let is_purged = || self.parts.log.state().last_purged.is_some_and(|purged| purged.index >= index);
+        // A Raft snapshot covers only applied entries.
         if is_purged() || self.parts.published.applied().0 < index {
             return is_purged();
         }
@@ -362,8 +373,8 @@ impl Pass<'_> {
             "{damage}; no other node has entry {index} any more: purging the log up to it, after a snapshot"
         );
         while !is_purged() {
-            let snapshot = self.parts.metrics.now().snapshot.map(|id| id.index);
-            let triggered = if snapshot >= Some(index) {
+            let is_covered = self.parts.metrics.now().snapshot.is_some_and(|last| last.index >= index);
+            let triggered = if is_covered {
                 self.raft.trigger().purge_log(index).await
             } else {
                 self.raft.trigger().snapshot().await
@@ -376,7 +387,7 @@ impl Pass<'_> {
         true
     }
 
-    /// Replace a damaged snapshot with a new one. Returns whether the newest snapshot is intact in time.
+    /// Replace a damaged Raft snapshot with a new one. Returns whether that has succeeded within [`SNAPSHOT_TIME`].
     async fn rebuild_snapshot(&self) -> bool {
         let deadline = Instant::now() + SNAPSHOT_TIME;
         if self.raft.trigger().snapshot().await.is_err() {
@@ -398,12 +409,13 @@ impl Pass<'_> {
         let last = log.state().last.map_or(u64::MAX, |id| id.index);
         let mut next = log.next_stored(first);
         let mut ahead = ReadAhead::default();
-        let mut remembered = Instant::now();
+        let is_daily_pass = self.rate.is_some();
+        let mut saved_at = Instant::now();
         while let Some(index) = next.filter(|index| *index <= last) {
             next = log.next_stored(index + 1);
-            if self.rate.is_some() && remembered.elapsed() >= SAVE_PROGRESS_INTERVAL {
-                self.remember(self.progress_at(index)).await;
-                remembered = Instant::now();
+            if is_daily_pass && saved_at.elapsed() >= SAVE_PROGRESS_INTERVAL {
+                self.save_progress(self.progress_at(index)).await;
+                saved_at = Instant::now();
             }
             if !is_needed(self.parts, index) {
                 continue;
@@ -438,20 +450,20 @@ impl Pass<'_> {
         }
     }
 
-    /// Find the bodies that this node needs, and that the log lacks entirely.
+    /// Find the bodies that this node needs, and that the log lacks entirely. They are handled in batches.
     async fn check_missing_bodies(&self) {
         let mut from = LogIndex(0);
         loop {
             let state = self.parts.published.state();
             from = from.max(self.parts.retention.first_needed(&state));
-            let missing = missing(&self.parts.log, &state, from, NONE_UNCERTAIN).await.unwrap_or_default();
+            let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await.unwrap_or_default();
             let Some(last) = missing.last() else { return };
             from = LogIndex(last + 1);
 
             let mut has_repaired = false;
             let mut has_failed = false;
             for index in missing {
-                // The body may have been reclaimed since the state was read.
+                // The files may have been deleted since the state was read, and the body freed.
                 if is_needed(self.parts, index) {
                     match self.handle_damage(index, StorageError::NoBody { index }).await {
                         DamageOutcome::Repaired => has_repaired = true,
@@ -462,7 +474,7 @@ impl Pass<'_> {
                 }
             }
             if self.repair && has_failed && !has_repaired {
-                // No node sends these bodies now. The next pass asks again.
+                // No node has sent any body of this batch, so give up. The next pass asks again.
                 return;
             }
         }
@@ -474,14 +486,15 @@ impl Pass<'_> {
         if !repaired && !is_needed(self.parts, index) {
             return DamageOutcome::Unneeded;
         }
-        // A full node frees dead bodies before its own state knows that they are dead.
+        // A node that is too full to catch up frees bodies that its own state still needs, if the leader calls them
+        // dead: no file refers to them in the leader's newer state. Such a missing body is no damage.
         let is_missing = matches!(damage, StorageError::NoBody { .. });
         if !repaired && is_missing && dead_bodies::is_dead(self.parts, index).await {
             return DamageOutcome::Unneeded;
         }
 
         let mut files = Vec::new();
-        if !has_many_findings(&self.shared.status.lock()) {
+        if !is_list_full(&self.shared.status.lock()) {
             files = files_of(self.parts, LogIndex(index)).await;
             tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
         }
@@ -500,7 +513,7 @@ impl Pass<'_> {
         if repaired { DamageOutcome::Repaired } else { DamageOutcome::Unrepaired }
     }
 
-    /// Verify the newest snapshot, and replace it if it is damaged.
+    /// Verify the newest Raft snapshot, and replace it if it is damaged.
     async fn check_snapshot(&self) {
         match verify_snapshot(&self.parts.log).await {
             Ok(bytes) => {
@@ -525,7 +538,7 @@ impl Pass<'_> {
     }
 }
 
-/// Whether the entry is in the log, or this node needs its body.
+/// Whether the entry is not purged yet, or this node needs its body.
 fn is_needed(parts: &Parts, index: u64) -> bool {
     let first_in_log = parts.log.state().last_purged.map_or(0, |purged| purged.index + 1);
     index >= first_in_log || parts.needs_body(LogIndex(index))
@@ -549,25 +562,26 @@ async fn files_of(parts: &Parts, index: LogIndex) -> Vec<String> {
     paths.iter().map(|path| path.escape_ascii().to_string()).collect()
 }
 
-/// Whether further findings are only counted.
-fn has_many_findings(status: &ScrubStatus) -> bool {
+/// Whether the list of findings is full, so that further findings are only counted.
+fn is_list_full(status: &ScrubStatus) -> bool {
     status.findings.len() >= FINDINGS_MAX
 }
 
 fn add_finding(status: &mut ScrubStatus, finding: Finding) {
     status.damaged += 1;
     status.mended += u64::from(finding.mended);
-    if !has_many_findings(status) {
+    if !is_list_full(status) {
         status.findings.push(finding);
     }
 }
 
-/// Verify the newest snapshot, and return its size. It is damage too if there is none although entries were purged.
+/// Verify the newest Raft snapshot, and return its size, or 0 if there is none.
 async fn verify_snapshot(log: &Log) -> io::Result<u64> {
     let log = log.clone();
     blocking(move || {
         let purged = log.state().last_purged;
         let bytes = log.verify_snapshot().map_err(io_error)?;
+        // A log with purged entries must have a Raft snapshot, so a missing one is damage too.
         if bytes == 0 {
             log.check_coverage(purged, None).map_err(io_error)?;
         }

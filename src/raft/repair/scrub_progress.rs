@@ -1,5 +1,7 @@
-//! What the [scrub](super::scrub) remembers across restarts, in two sidecar files of the log: how far its pass has
-//! come, and which bodies are damaged.
+//! What the [scrub](super::scrub) remembers across restarts: how far it has come, and which bodies are damaged.
+//!
+//! The scrub verifies all stored data in one *pass* after the other. It keeps these two facts in *sidecar files*, small
+//! files beside the log's segments.
 //!
 //! A pass over a terabyte takes days, so it must not begin again at each start. Both files are only hints: they are not
 //! synced, and a file that is missing or unreadable counts as empty.
@@ -23,7 +25,7 @@ pub struct ScrubProgress {
     pub next: Option<u64>,
     /// How many damaged parts the pass has found before that entry, and has not repaired.
     pub unrepaired: u64,
-    /// When a pass last ended, since 1970.
+    /// When a pass last ended, in seconds since 1970. `None`: none has ended yet.
     pub ended_seconds: Option<u64>,
 }
 
@@ -32,7 +34,7 @@ impl ScrubProgress {
         load(log, PROGRESS_FILE).await
     }
 
-    /// If this fails, the next start only reads some data again.
+    /// A failure is only logged, because its only effect is that the next start verifies some data again.
     pub async fn save(self, log: &Log) {
         save(log, PROGRESS_FILE, self).await;
     }

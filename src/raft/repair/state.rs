@@ -1,11 +1,13 @@
-//! The whole state from a peer, if this node's snapshot is damaged and its log does not reach back to the first entry.
+//! Fetches the whole state from a peer, if this node's Raft snapshot is damaged.
 //!
-//! Such a node cannot rebuild its state, so it fetches one before Raft starts ([`fetch_snapshot`]). The peer streams
-//! its current state, one message of items for each request ([`Exports`]).
+//! Once the first entries of its log are purged, a node cannot rebuild its state without a Raft snapshot. So it fetches
+//! a peer's state before Raft starts ([`fetch_snapshot`]). The peer sends its current state in parts of bounded size,
+//! the *items*, with one message of items for each request ([`Exports`]).
 //!
-//! What a peer has applied is committed, so it may replace anything here. The vote and the later entries of the log
-//! remain. The order is the same as in [`super::install`]: the bodies, then the snapshot file, then the purge of
-//! contradicting entries. A crash leaves the damaged snapshot or the new one.
+//! A peer's state contains only committed entries, so it may replace anything here. This node keeps its vote, and the
+//! entries of its log that continue that state. It first stores the bodies to which the state refers, then writes the
+//! Raft snapshot, and last purges the entries that contradict the snapshot. So a crash leaves either the damaged
+//! snapshot, or the new one with all its bodies.
 
 use super::bodies::Fetcher;
 use crate::base::blocking::{blocking, durable, is_full};
@@ -49,14 +51,15 @@ pub struct Exports {
 /// One state that is being sent.
 struct Export {
     meta: StoredMeta,
-    /// The bodies of the next responses. The channel closes after the last one.
+    /// The encoded items for each of the next responses. The channel closes after the last one.
     items: Arc<tokio::sync::Mutex<mpsc::Receiver<Bytes>>>,
     /// When the receiver last sent a request.
     asked: Instant,
 }
 
 impl Exports {
-    /// Respond to a message of a receiver. Sequence 0 starts again.
+    /// Respond to a request of the node `to` with the next items. That node numbers its requests, and the number 0
+    /// begins a new transfer.
     pub async fn serve(&self, raft: &Raft, to: NodeId, sequence: u64) -> anyhow::Result<Message> {
         if sequence == 0 {
             self.begin(raft, to).await?;
@@ -77,6 +80,7 @@ impl Exports {
 
     /// Take the current state for the node `to`, and start a thread that encodes it as fast as that node asks.
     async fn begin(&self, raft: &Raft, to: NodeId) -> anyhow::Result<()> {
+        // openraft owns the state machine, and lends it only to a closure that returns a future.
         let applied = raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.current()))).await;
         let (meta, state) = applied?.context("no entry is applied here yet")?;
         let (send, items) = mpsc::channel(1);
@@ -96,7 +100,7 @@ impl Exports {
             while let Ok(body) = snapshot::next_items(&mut items)
                 && !body.is_empty()
             {
-                // The receiver may be dead or silent.
+                // Give up if the transfer was dropped, or if the receiver does not ask for the items in time.
                 let sent = runtime.block_on(tokio::time::timeout(SILENCE_MAX, send.send(body)));
                 if !matches!(sent, Ok(Ok(()))) {
                     return;
@@ -107,7 +111,8 @@ impl Exports {
     }
 }
 
-/// Replace the damaged snapshot of this log. The error is the damage, with the reason why it remains.
+/// Replace the damaged Raft snapshot of this log with the state of a peer. If no peer helps, the error is `damage`,
+/// with the reason added. `retention` says which bodies this node must keep.
 pub async fn fetch_snapshot(
     log: &Log,
     peers: &Arc<Peers>,
@@ -123,7 +128,8 @@ pub async fn fetch_snapshot(
                     tracing::warn!("fetched the state of node {node} at entry {index}, because here {damage}");
                     return Ok(());
                 }
-                // No copy helps. The full disk, not the damage, prevents the start.
+                // No other peer can help if this disk is full. The operator must then learn that, and not of the
+                // damage.
                 Err(e) if is_full(&e) => return Err(storage_error(&e).unwrap_or(damage).duplicate()),
                 Err(e) => why = format!("node {node}: {e}"),
             }
@@ -135,7 +141,8 @@ pub async fn fetch_snapshot(
     }
 }
 
-/// Fetch the state of one node and its bodies, and store it as the newest snapshot. Returns the index of that state.
+/// Fetch the state of one node and its bodies, and store it as the newest Raft snapshot. Returns the index of that
+/// state.
 async fn fetch_from(
     log: &Log,
     peers: &Arc<Peers>,
@@ -144,9 +151,9 @@ async fn fetch_from(
     address: SocketAddr,
 ) -> io::Result<u64> {
     let (meta, state) = receive(peers, node, address).await?;
-    let held = log.state();
-    // An older state would leave a gap before the first entry of the log.
-    if held.last_purged.is_some_and(|purged| purged.index > meta.last.index) {
+    let own_log = log.state();
+    // If this log is purged beyond the peer's state, the entries between the two would be missing.
+    if own_log.last_purged.is_some_and(|purged| purged.index > meta.last.index) {
         return Err(io::Error::other(format!("it is only at entry {}", meta.last.index)));
     }
 
@@ -154,23 +161,27 @@ async fn fetch_from(
     let mut sources = peers.others();
     sources.sort_by_key(|(source, _)| *source != node);
     let mut fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, is_repair: false };
-    // The bodies of entries that are not known to be committed may differ from the committed ones.
-    let first_uncertain = log.committed().or(held.last_purged).map_or(0, |id| id.index + 1);
-    let uncertain = first_uncertain..held.last.map_or(first_uncertain, |last| last.index + 1);
+    // The last entries of this log may never have been committed. Their bodies may then differ from the ones to which
+    // the peer's state refers, so they are fetched like missing ones.
+    let after_committed = log.committed().or(own_log.last_purged).map_or(0, |id| id.index + 1);
+    let log_end = own_log.last.map_or(after_committed, |last| last.index + 1);
+    let maybe_uncommitted = after_committed..log_end;
     let ignore_progress = |_| ();
-    let dead = fetcher.fetch_missing(&state, retention, LogIndex(0), uncertain, ignore_progress).await?;
+    // A body is dead if the peer has deleted its files in the meantime. Such a body may stay missing.
+    let dead = fetcher.fetch_missing(&state, retention, LogIndex(0), maybe_uncommitted, ignore_progress).await?;
 
-    let first = retention.first_needed(&state);
+    let first_needed = retention.first_needed(&state);
     {
         let log = log.clone();
         let meta = meta.clone();
         blocking(move || {
-            snapshot::check_bodies(&log, &state, first, &dead)?;
+            snapshot::check_bodies(&log, &state, first_needed, &dead)?;
             snapshot::write(&log, &meta, &state)
         })
         .await?;
     }
 
+    // If the log lacks the Raft snapshot's last entry, it ends earlier or contradicts the snapshot.
     let log_continues_snapshot = log.entry_id(meta.last.index) == Some(meta.last);
     if !log_continues_snapshot {
         durable(|done| log.purge(meta.last, done)).await?;
