@@ -1,7 +1,8 @@
 //! Who has changed what in the last seconds.
 //!
-//! Decision: this is read from the log when somebody asks. So a change costs nothing more, and every node knows the
-//! changes of all clients, whatever their release. Cost: reads are unknown.
+//! Decision: the node keeps no counters, but reads the last entries of its log when somebody asks. So a change costs
+//! nothing more, and every node knows the changes of all clients, whatever their release. Cost: clients that only read
+//! files are not shown.
 
 use super::Replica;
 use crate::base::blocking::compute;
@@ -9,13 +10,13 @@ use crate::base::payload::{Recorded, recorded};
 use keelfs_fs::{Activity, Request};
 use std::time::Duration;
 
-/// The changes within this time count.
+/// The changes within this time before now count. That time is the *window*.
 const WINDOW: Duration = Duration::from_secs(5);
 /// The window is shortened so that its commands have at most so many bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 impl Replica {
-    /// The changes of the last seconds, summed up by the state machine.
+    /// The changes within the window, summed up by [`keelfs_fs::State::activity`].
     pub fn activity(&self) -> Activity {
         let state = self.state();
         compute(|| {
@@ -24,23 +25,27 @@ impl Replica {
         })
     }
 
-    /// The requests within the window that ends now, newest first, beginning at the entry `last`. Also returns the
-    /// length of the window.
+    /// The requests within the window, newest first, from the entry `last` backwards. Also returns the length of the
+    /// window, which is less than [`WINDOW`] if the entries are purged or have too many bytes.
     fn latest_requests(&self, last: u64) -> (Vec<Request>, Duration) {
         let Some(newest) = self.parts.published.stamped() else { return (Vec::new(), WINDOW) };
-        let idle = newest.at.elapsed();
+        // The age of an entry is that of the newest stamp, plus the cluster time between the two stamps.
+        let newest_age = newest.at.elapsed();
         let with_bodies = false;
         let mut requests = Vec::new();
         let mut bytes = 0;
-        // How long ago the entry was stamped that was read last.
-        let mut age = idle;
+        // The age of the oldest entry that the loop has read so far.
+        let mut age = newest_age;
         for index in (0..=last).rev() {
-            let Some(entry) = self.parts.log.entries(index, index + 1, 0, with_bodies).unwrap_or_default().pop() else {
+            // The log returns one entry, whatever the limit of bytes.
+            let mut entries = self.parts.log.entries(index, index + 1, 0, with_bodies).unwrap_or_default();
+            let Some(entry) = entries.pop() else {
                 // The older entries were purged, so the window ends here.
                 return (requests, age);
             };
+            // Raft's own entries contain no command.
             let Ok(Recorded::Command(stamped)) = recorded(&entry.command) else { continue };
-            age = idle + Duration::from_nanos(newest.cluster.0.saturating_sub(stamped.cluster.0));
+            age = newest_age + Duration::from_nanos(newest.cluster.0.saturating_sub(stamped.cluster.0));
             bytes += entry.command.len();
             if age >= WINDOW || bytes > COMMAND_BYTES_MAX {
                 return (requests, age.min(WINDOW));

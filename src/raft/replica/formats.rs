@@ -1,12 +1,15 @@
 //! The format version of the state, which all members must be able to read.
 //!
-//! A cluster is upgraded one node at a time while it is used. Until the last node runs the new release, all of them
-//! must compute the same state. So new rules belong to a format version of the state. The version rises by a log entry,
-//! once every member, learners included, has reported that it reads it. The earliest releases refuse that question, and
-//! count as reading only the oldest version. Cost: a member that is down delays new features, and nothing else.
+//! A cluster is upgraded one node at a time while it is used. Nodes of the old and the new release must then compute
+//! the same state. So the state has a format version, and a release applies its new rules only from a certain version
+//! on. [`FORMAT`] is the newest version that this release reads.
 //!
-//! A new cluster has the newest format before its first session. It does not wait for founding members that have never
-//! started.
+//! The leader asks every member, learners included, for the newest version that it reads. When all have responded, the
+//! leader raises the version to the lowest of these, by a log entry. The earliest releases refuse the question, so the
+//! version stays as it is. Cost: a member that is down delays new features, and nothing else.
+//!
+//! A new cluster gets the newest format before its first session. For that, it does not wait for founding members that
+//! have never started.
 
 use super::Replica;
 use crate::members::changes::MemberError;
@@ -35,6 +38,7 @@ impl Replica {
         let others = self.parts.peers.others().into_iter();
         let asked = others.map(|(node, address)| self.format_read_by(node, address));
         let formats: Option<Vec<u32>> = join_all(asked).await.into_iter().collect();
+        // If the format of any member is unknown, the state's format stays.
         let Some(formats) = formats else { return Ok(()) };
         let format = formats.into_iter().fold(FORMAT, u32::min);
         if format <= self.state().format() {
@@ -50,7 +54,8 @@ impl Replica {
         }
     }
 
-    /// The newest format that a member reads. `None`: the member does not respond, or its release refuses the question.
+    /// The newest format that a member reads. `None`: that is unknown, because the member does not respond, or its
+    /// release refuses the question.
     async fn format_read_by(&self, node: NodeId, address: SocketAddr) -> Option<u32> {
         let error = match self.parts.peers.ask((node, address), FORMAT_READ, &FORMAT, ANSWER_TIME).await {
             Ok((format, _)) => return Some(format),
@@ -60,7 +65,8 @@ impl Replica {
         if matches!(net_error, Some(NetError::Refused { .. })) {
             return None;
         }
-        // A new cluster does not wait for a founding member that has never started.
+        // The member does not respond. If it is a founding member of a new cluster, and has never started, it counts as
+        // running this release.
         let state = self.state();
         let is_unstarted_founder = state.is_unused() && state.node_start(node).is_none();
         is_unstarted_founder.then_some(FORMAT)

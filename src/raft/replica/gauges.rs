@@ -15,15 +15,15 @@ use std::time::{Duration, SystemTime};
 /// The measurements of a replica at one moment, for metrics.
 #[derive(Clone, Debug)]
 pub struct Gauges {
-    /// When the newest snapshot was written. `None`: there is none.
+    /// When the newest Raft snapshot was written. `None`: there is none.
     pub snapshot_time: Option<SystemTime>,
     /// The bytes of log that a restart would replay.
     pub log_bytes_since_snapshot: u64,
     /// How long the log's disk took to sync.
     pub syncs: Histogram,
     pub leases: LeaseCounts,
-    /// On the leader: how long ago each other member has responded. One that never has responded to this leader is
-    /// missing.
+    /// On the leader: for each other member, the time since its last response. Members that have never responded to
+    /// this leader are left out.
     pub silences: Vec<(NodeId, Duration)>,
 }
 
@@ -33,7 +33,8 @@ impl Replica {
         self.parts.catching_up.all()
     }
 
-    /// The members that respond, and are neither full nor far behind. Only a leader knows them.
+    /// The members that respond, and are neither full nor far behind. `None`: this node does not lead, and so cannot
+    /// know.
     pub fn ready_members(&self) -> Option<BTreeSet<NodeId>> {
         if self.leading().is_err() {
             return None;
@@ -46,21 +47,22 @@ impl Replica {
         self.parts.syncs.stalled_time() > HUNG_TIME
     }
 
-    /// After a failed read: if the body is damaged, the status of this node says so, and names its files.
+    /// Verify a body after a read of it has failed. If it is damaged, the status of this node then says so, and names
+    /// the files that have data in it.
     pub async fn examine_body(&self, index: LogIndex) {
         self.scrub.examine(&self.parts, index).await;
     }
 
-    /// When a pass of the scrub last ended, since 1970.
+    /// When the scrub last finished verifying all stored data, in seconds since 1970.
     pub fn scrub_ended_seconds(&self) -> Option<u64> {
         self.scrub.ended_seconds()
     }
 
     pub fn gauges(&self) -> Gauges {
-        let snapshot = self.parts.metrics.now().snapshot.map_or(0, |id| id.index);
+        let snapshot_index = self.parts.metrics.now().snapshot.map_or(0, |id| id.index);
         Gauges {
             snapshot_time: compute(|| self.parts.log.snapshot_time()),
-            log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot),
+            log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot_index),
             syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
             leases: self.parts.leases.holders(),
             silences: progress::silences(&self.parts.metrics.now()).collect(),

@@ -1,7 +1,8 @@
-//! Reports a disk that hangs or falls far behind, and takes the leadership away from it.
+//! Warns if this node's disk hangs or falls far behind. If the node leads, it also transfers leadership.
 //!
-//! The followers can commit without the leader's disk. But the leader would keep all entries in memory, and would count
-//! as healthy. The housekeeping cannot do this job, because it waits for the disk itself.
+//! A leader with such a disk goes on committing entries, because the followers alone are a majority. But it would keep
+//! all unwritten entries in memory, and would count as healthy. This check has a task of its own, because the task for
+//! the other upkeep of the disk (`storage::housekeeping`) hangs when the disk does.
 
 use super::proposals::PROPOSED_BYTES_MAX;
 use crate::base::syncs::HUNG_TIME;
@@ -17,10 +18,11 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
     let mut has_warned = false;
     loop {
         tokio::time::sleep(HUNG_TIME / 4).await;
-        // After twice the time, the followers have stopped responding if their disks hang as well. Then none is a
-        // successor.
+        // A follower refuses heartbeats once its disk has hung for `HUNG_TIME`. Waiting twice as long here ensures that
+        // a follower whose disk hangs as well is not chosen as the successor.
         let hangs = parts.syncs.stalled_time() > 2 * HUNG_TIME;
-        // So many bytes cannot all be in flight. Most of them are committed, so other disks are faster than this one.
+        // At most `PROPOSED_BYTES_MAX` are uncommitted. If twice as many bytes wait for this disk, most of them are
+        // committed already, so other disks are faster than this one.
         let is_behind = hangs || parts.syncs.unsynced_bytes() > 2 * PROPOSED_BYTES_MAX;
         if is_behind && !has_warned {
             tracing::warn!("this node's disk hangs, or is much slower than the others; check it, and dmesg");
@@ -30,7 +32,9 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
             && parts.metrics.read(|metrics| metrics.state.is_leader())
             && let Some(successor) = able_successor(&parts)
         {
+            // The leases that this leader has given must end before another node leads.
             parts.leases.end_promises().await;
+            // Fails only if Raft has stopped.
             let _ = raft.trigger().transfer_leader(successor).await;
         }
     }
@@ -38,15 +42,16 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
 
 /// The node that should lead in place of this one, if a transfer would help.
 ///
-/// A successor answers no read before it has committed an entry, and this node can store neither that entry nor a vote.
-/// So the nodes that have space, and have overtaken this disk, must be a majority. Otherwise this node goes on leading:
-/// changes wait in both cases, but under this leader reads do not.
+/// A new leader answers no read before it has been elected and has committed an entry. This node helps with neither,
+/// because its disk stores no vote and no entry. So a majority must be *able*: these nodes respond, have space, and
+/// have stored more entries than this disk. Without such a majority, changes wait under any leader. This node then goes
+/// on leading, because it can at least answer reads.
 fn able_successor(parts: &Parts) -> Option<NodeId> {
-    let durable = parts.log.state().durable.map_or(0, |id| id.index);
+    let durable_here = parts.log.state().durable.map_or(0, |id| id.index);
     let metrics = parts.metrics.now();
     let mut able = progress::responding(&metrics, HUNG_TIME / 4);
     able.retain(|node| *node != parts.own && parts.disks.has_space(*node));
-    able.retain(|node| progress::matched(&metrics, *node) > Some(durable));
+    able.retain(|node| progress::matched(&metrics, *node).is_some_and(|durable| durable > durable_here));
     let is_able = |node| able.contains(&node);
     if !parts.voters().have_majority(is_able) {
         return None;

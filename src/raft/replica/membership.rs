@@ -1,8 +1,12 @@
 //! How a leader changes the membership. The rules are in [`crate::members::changes`].
 //!
 //! Each change has the same steps. For example, to remove node 3, the leader waits for fresh responses of the members,
-//! and builds a [`MembershipView`]. The view checks that the remaining voters would work. openraft then makes the
-//! change, but only if the membership is still the one that was checked.
+//! and builds a [`MembershipView`]: the membership, with which members respond and how far they lag. From the view, it
+//! checks that the remaining voters would work. openraft then makes the change, but only if the membership is still the
+//! one that was checked.
+//!
+//! The voters change by *joint consensus*, in two entries. The first has both the old and the new set of voters, and
+//! the second only the new set.
 //!
 //! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also
 //! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
@@ -23,7 +27,7 @@ use std::time::{Duration, Instant};
 
 /// How often the leader checks which members have responded.
 const ASK_EVERY: Duration = Duration::from_millis(20);
-/// From this format of the state on, all nodes can resolve names.
+/// From this format of the state on, all nodes can resolve host names in the addresses of members.
 const NAMES_FORMAT: u32 = 3;
 /// How long the nodes may take to agree on a format, after the last of them was upgraded or the cluster was founded.
 const FORMAT_TIME: Duration = Duration::from_secs(3);
@@ -40,6 +44,7 @@ impl Replica {
         Box::pin(async move {
             let view = self.fresh_view().await?;
             match change {
+                // `place` is the node's address, and `becomes` the role that it gets when it has caught up.
                 MemberChange::Add { address, name, becomes } => {
                     self.add(&view, address.into(), name, becomes, None).await
                 }
@@ -56,7 +61,8 @@ impl Replica {
                 MemberChange::Remove { node } => self.remove(&view, node, BTreeSet::new()).await,
                 MemberChange::RemoveWith { node, others } => self.remove(&view, node, others).await,
                 MemberChange::Move { node, place } => {
-                    let address = self.storable(place).await?;
+                    let address = self.storable_address(place).await?;
+                    // `None` means that the member has this address already.
                     let Some(member) = view.may_move(node, &address)? else {
                         return Ok(MemberChanged::Nothing(node));
                     };
@@ -76,7 +82,7 @@ impl Replica {
         becomes: TargetRole,
         kind: Option<NodeKind>,
     ) -> Result<MemberChanged, MemberError> {
-        let address = self.storable(address).await?;
+        let address = self.storable_address(address).await?;
         let name = member_name(&name)?;
         view.may_add(&address, becomes)?;
         let node = match kind.unwrap_or(view.default_kind(becomes)) {
@@ -85,8 +91,8 @@ impl Replica {
         };
         let member = Member { address: address.to_string(), name, becomes };
 
-        // Another change may have been made meanwhile, or be in progress. So check again, and wait for that change,
-        // because a refusal would waste the allocated id.
+        // Allocating the id has taken an entry, and the membership may have changed meanwhile. So check again, with a
+        // new view. If another change is in progress, wait for it, because a refusal would waste the id.
         let until = Instant::now() + OTHER_CHANGE_TIME;
         loop {
             let view = self.view(self.silence_max);
@@ -117,9 +123,11 @@ impl Replica {
             )));
         }
         let node = self.allocate(NodeCommand::AllocateWitness).await?;
-        // Raise the horizon now. It stands still without witnesses, so the first witness would begin to copy all data.
+        // A witness needs no bodies up to the *horizon*, the index up to which enough data nodes have them. The horizon
+        // stands still while there is no witness. So raise it now, or the first witness would begin to copy all data.
         let replica = self.clone();
-        // A task of its own holds the horizon's lock until the entry is applied, even if the caller is cancelled.
+        // Raising the horizon takes a lock, which must be held until the entry is applied. A task of its own does that
+        // even if the caller is cancelled.
         let raised = tokio::spawn(async move { replica.raise_horizon(&replica.view(replica.silence_max)).await });
         raised.await.unwrap_or(Err(TryError::Unknown))?;
         Ok(node)
@@ -133,34 +141,37 @@ impl Replica {
         matches!(tokio::time::timeout(FORMAT_TIME, raised).await, Ok(Ok(_)))
     }
 
-    /// An address that the membership may contain. A name is resolved now if the cluster may have nodes of earlier
-    /// releases, which cannot resolve names.
-    async fn storable(&self, address: NodeAddress) -> Result<NodeAddress, MemberError> {
+    /// The form of `address` that the membership may contain. A host name is resolved now if the cluster may have nodes
+    /// of earlier releases, which cannot resolve names.
+    async fn storable_address(&self, address: NodeAddress) -> Result<NodeAddress, MemberError> {
         if matches!(address, NodeAddress::At(_)) || self.reaches_format(NAMES_FORMAT).await {
             return Ok(address);
         }
         address.looked_up().await.map(NodeAddress::At).map_err(|e| MemberError::Refused(e.to_string()))
     }
 
-    /// The members' addresses as the membership contains them. Some may be names.
+    /// The members' addresses as the membership contains them. Some may be host names.
     pub fn member_addresses(&self) -> BTreeMap<NodeId, NodeAddress> {
         let membership = self.parts.metrics.membership();
         membership.nodes().filter_map(|(node, member)| Some((*node, member.address.parse().ok()?))).collect()
     }
 
-    /// The address of this node in the newest membership that it has heard of. The leader may not reach it there yet.
+    /// The address of this node in the newest membership that it knows. The leader may not reach it there yet.
     pub fn own_address(&self) -> Option<NodeAddress> {
         self.parts.admission.newest_membership().get_node(&self.id())?.address.parse().ok()
     }
 
-    /// Leader only: make the next step that is due without a request. `true`: something was changed.
+    /// Leader only: make the next step that is due without a request: promote a learner that has caught up, or finish a
+    /// joint consensus. Returns whether a step was made.
     pub async fn tend_members(&self) -> Result<bool, MemberError> {
+        // A fresh view waits for the members, so first check with what is known whether anything is due.
         if self.leading().is_err() || self.view(self.silence_max).due().is_none() {
             return Ok(false);
         }
         let view = self.fresh_view().await?;
         let Some(step) = view.due() else { return Ok(false) };
-        // A leader that is to be replaced transfers leadership, and leaves the step to its successor.
+        // A learner may be promoted `instead` of another member. If that member is this leader, it transfers
+        // leadership, and leaves the step to its successor. Without a successor, it makes the step itself.
         let replaces_leader = matches!(step, MembershipStep::Promote { instead: Some(old), .. } if old == view.own);
         if replaces_leader {
             let successor = self.transfer_to_successor().await;
@@ -184,9 +195,9 @@ impl Replica {
 
     async fn make_step(&self, view: &MembershipView, step: MembershipStep) -> Result<(), MemberError> {
         match step {
-            MembershipStep::Finish => self.change(view, finish()).await,
-            // The replaced node is a learner, which has no vote to pass on. Remove it; the next step promotes the new
-            // node.
+            MembershipStep::Finish => self.change(view, end_joint_consensus()).await,
+            // The member to be replaced is only a learner, so its removal does not change the voters. This step removes
+            // it, and the next step promotes the new node.
             MembershipStep::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
                 self.change(view, ChangeMembers::RemoveNodes(BTreeSet::from([old]))).await
             }
@@ -228,14 +239,17 @@ impl Replica {
 
     /// Change to these voters by joint consensus, if the membership is still the one that was checked.
     ///
-    /// openraft would add or remove a single voter with one entry (`next_membership`). A new node would then count as a
-    /// voter before the new majority has the log, and a removal that others have seen could be undone.
+    /// Left to itself, openraft would add or remove a single voter with one entry (its `next_membership`). A new node
+    /// would then count as a voter before the new majority has the log, and a removal that others have seen could be
+    /// undone. So this function appends the joint membership itself.
     async fn change_voters(&self, view: &MembershipView, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
-        // With witnesses, enough of the new voters must have the bodies up to the horizon, until the change is
-        // complete.
-        let horizon = if voters.is_disjoint(&view.witnesses) { None } else { Some(self.hold_horizon(&voters).await?) };
+        // Witnesses have freed the bodies up to the horizon, so a majority of the new voters must be data nodes that
+        // have those bodies. The lock keeps the horizon from rising until the change is complete.
+        let has_witness = !voters.is_disjoint(&view.witnesses);
+        let horizon_lock = if has_witness { Some(self.hold_horizon(&voters).await?) } else { None };
 
-        // Check again: a node may have failed during a transfer of leadership, or during the wait for the horizon.
+        // Check again that a majority of the new voters works. A node may have failed since the caller's check, during
+        // a transfer of leadership or during the wait for the lock.
         let must_live = |view: &MembershipView| view.must_live(&voters, "this change");
         let fresh_view = self.fresh_view_when(|view| must_live(view).is_ok()).await?;
         must_live(&fresh_view)?;
@@ -243,11 +257,11 @@ impl Replica {
         let joint = Membership::new(vec![view.voters.all(), voters], view.nodes.clone()).map_err(|e| e.to_string())?;
         let raft = self.raft.clone();
         let checked = view.entry;
-        // A task of its own makes both steps even if the caller is cancelled.
+        // A task of its own appends both entries, even if the caller is cancelled.
         let task = tokio::spawn(async move {
-            let _horizon = horizon;
+            let _horizon_lock = horizon_lock;
             let first = raft.append_membership(joint, Payload::Blank, follows(checked)).await?;
-            raft.change_membership_if(finish(), KEEP_AS_LEARNERS, follows(Some(first.log_id))).await
+            raft.change_membership_if(end_joint_consensus(), KEEP_AS_LEARNERS, follows(Some(first.log_id))).await
         });
         let changed = task.await.map_err(|_| TryError::Unknown)?;
         changed.map(drop).map_err(|error| why_not(error, checked, self.membership_entry()))
@@ -260,17 +274,19 @@ impl Replica {
 
     /// The leader's view. Only members that have responded since this call count as alive.
     async fn fresh_view(&self) -> Result<MembershipView, TryError> {
-        // A response alone is not enough: a new leader may have one before it knows how far the member's log reaches.
+        // Wait until every member can store a change. A response alone does not show that: a new leader may have a
+        // response before it knows how far the member's log reaches.
         self.fresh_view_when(|view| view.nodes.keys().all(|node| view.can_follow(*node))).await
     }
 
-    /// Like [`Replica::fresh_view`], but returns as soon as the view `suffices`. After a timeout, it returns the view
-    /// anyway.
+    /// Like [`Replica::fresh_view`], but waits only until `suffices` accepts the view. After a timeout, it returns the
+    /// view anyway.
     async fn fresh_view_when(&self, suffices: impl Fn(&MembershipView) -> bool) -> Result<MembershipView, TryError> {
         let begun = Instant::now();
         let patience = self.silence_max / 2;
         loop {
             self.leading()?;
+            // Only the responses since `begun` count.
             let view = self.view(begun.elapsed());
             if suffices(&view) || begun.elapsed() >= patience {
                 return Ok(view);
@@ -284,7 +300,7 @@ impl Replica {
         MembershipView::new(&self.parts.metrics.now(), &self.state(), &self.parts.log, &self.parts.disks, within)
     }
 
-    /// The membership as this node knows it.
+    /// The membership as this node knows it. Only a leader knows how far each member lags, and whether it responds.
     pub fn roster(&self) -> Roster {
         let view = self.view(self.silence_max);
         let state = self.state();
@@ -295,6 +311,7 @@ impl Replica {
                 member: member.clone(),
                 voter: voters.contains(node),
                 incarnation: state.node_start(*node).map(|start| start.incarnation),
+                // The index up to which the member's log is recorded as durable.
                 holds: state.node_holds(*node).0,
                 lag: view.lags.get(node).copied().filter(|_| leads),
                 answers: leads.then(|| view.responding.contains(node)),
@@ -315,7 +332,7 @@ impl Replica {
 }
 
 /// The change that ends a joint consensus. It adds no voter, and of the two sets of voters only the new one remains.
-fn finish() -> Changes {
+fn end_joint_consensus() -> Changes {
     ChangeMembers::AddVoterIds(BTreeSet::new())
 }
 

@@ -60,7 +60,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// How long a node that founds a cluster alone waits for its admission. It needs much less, unless the cluster exists.
+/// How long a node that founds a cluster alone waits for its admission ([`Replica::initialize`]). Admission takes much
+/// less time, unless other members connect.
 const FOUNDING_TIME: Duration = Duration::from_secs(10);
 /// How long a transfer of leadership may take.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
@@ -83,13 +84,18 @@ pub struct ReplicaInner {
     pub(super) start: Start,
     pub(super) raft: Raft,
     pub(super) parts: Arc<Parts>,
+    /// Gives the cluster time for stamps while this node leads.
     pub(super) clock: Clock,
+    /// Tells which attempts of commands are too late to be proposed.
     pub(super) barrier: Barrier,
+    /// The bodies of such late attempts, which the clients need not send again.
     pub(super) late_bodies: LateBodies,
     /// Locked while the cluster time at the start of a term is determined.
     pub(super) beginning: tokio::sync::Mutex<()>,
+    /// Receives the leader's Raft snapshots.
     pub(super) installer: Installer,
     pub(super) append_queue: AppendQueue,
+    /// Sends the state to peers whose Raft snapshots are damaged.
     pub(super) exports: Exports,
     /// The bodies that are being repaired, or could not be repaired recently ([`repair_body`]).
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
@@ -98,9 +104,10 @@ pub struct ReplicaInner {
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
-    /// Held while the leader raises the horizon, or changes the voters ([`witnesses`]).
+    /// Held while the leader changes the voters, or raises the *horizon*: the log index up to which [`witnesses`] free
+    /// all bodies.
     pub(super) horizon_lock: Arc<tokio::sync::Mutex<()>>,
-    /// On a witness: the bytes of the live bodies above the horizon, when they were last counted.
+    /// On a witness: the bytes of the bodies that it keeps above the horizon, when they were last counted.
     pub(super) kept_bytes: AtomicU64,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
     /// The result of the last comparison of this replica's state with the others.
@@ -108,11 +115,12 @@ pub struct ReplicaInner {
     pub(super) scrub: ScrubHandle,
     /// A member that has not responded for so long counts as dead.
     pub(super) silence_max: Duration,
-    /// A restarted voter does not vote for so long.
+    /// A voter votes for no other node for so long after a message of the leader, and also after its own restart.
     pub(super) voter_lease: Duration,
 }
 
-/// The last command that creates a snapshot of the tree, with the verdict that this leader has filled in.
+/// The last command that creates a snapshot of the tree, with the leader's *verdict* filled in: whether memory and
+/// disks have room for the snapshot. If the client repeats the command, the leader reuses the verdict.
 #[derive(Clone)]
 pub(super) struct SnapshotVerdict {
     session: SessionId,
@@ -123,9 +131,9 @@ pub(super) struct SnapshotVerdict {
 impl Replica {
     /// Found a cluster: once, on one node with an empty log.
     ///
-    /// A node that founds a cluster alone leads it at once. That would be wrong if the cluster exists, and only this
-    /// node's disk was lost. So the node first waits for its admission, which gives other members the time to connect.
-    /// If one does, this fails, or the process is rejected.
+    /// A node that founds a cluster alone would lead it at once. That would be wrong if the cluster exists already, and
+    /// only this node's disk was lost. So the node first waits for its admission, which gives other members the time to
+    /// connect. If a member connects, the cluster exists: then this call fails, or this process is rejected.
     pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
         if members.keys().all(|node| *node == self.parts.own) {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
@@ -138,10 +146,11 @@ impl Replica {
         self.raft.initialize(nodes).await.context("cannot initialize the cluster")
     }
 
-    /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is
-    /// applied.
+    /// Leader only: a log index at or above every command that completed before this call. The caller must wait until
+    /// that index is applied, and may then read.
     pub async fn read_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
+        // While this leader is trusted, no other leader can exist, so it need not ask a majority.
         match self.parts.leases.read_index() {
             Some(index) => Ok(index),
             None => self.confirmed_index().await,
@@ -150,12 +159,13 @@ impl Replica {
 
     /// Like [`Replica::read_index`], but always asks a majority to confirm that this node leads.
     ///
-    /// openraft combines these calls. A read starts a round of heartbeats and waits until a majority has responded to
-    /// them, or to anything that was sent after the read began (`core/raft_core.rs`, `handle_get_linearizer`). Rounds
-    /// to a peer that has not responded yet are merged, and one majority serves all reads before it. In a new term, the
-    /// index is at least that of the leader's own blank entry (`ReadLogId::new`), so nothing is read before all entries
-    /// of earlier terms are applied. This also prevents a restarted process from answering too early: no leader resumes
-    /// its term, and a follower asks the leader.
+    /// openraft starts a round of heartbeats, and waits until a majority has responded to them, or to anything else
+    /// that was sent after this call began (`core/raft_core.rs`, `handle_get_linearizer`). Concurrent calls share their
+    /// heartbeats, and one majority serves all calls that began before it.
+    ///
+    /// In a new term, the index is at least that of the leader's own first entry (`ReadLogId::new`). So nothing is read
+    /// before all entries of earlier terms are applied. That holds after a restart too, because a restarted leader does
+    /// not resume its term, and a restarted follower asks the leader.
     pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
         let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
@@ -182,7 +192,7 @@ impl Replica {
         self.parts.published.state()
     }
 
-    /// The latest events.
+    /// The latest events: the changes by path that `keelfs watch` prints.
     pub fn history(&self) -> &History {
         &self.parts.published.history
     }
@@ -207,8 +217,9 @@ impl Replica {
         self.leader.clone()
     }
 
-    /// Whether a working leader is within reach of this node: it has received a message of one within this time, or it
-    /// leads, and a majority has responded to it. A leader with a slow disk continues to send and respond.
+    /// Whether this node has been in contact with a working leader within this time. A follower must have received a
+    /// message of a leader, and a leader must have had responses of a majority. A leader with a slow disk counts as
+    /// working, because it continues to send and respond.
     pub fn hears_leader(&self, within: Duration) -> bool {
         let metrics = self.parts.metrics.now();
         if !metrics.state.is_leader() {
@@ -229,6 +240,7 @@ impl Replica {
     /// The cluster time now, if this node leads: the stamp that a proposal would get.
     pub fn cluster_time(&self) -> Option<ClusterTime> {
         let leader = self.leading().ok()?;
+        // A deliberate bug for the simulation: with the wall clock as cluster time, a wrong clock expires files early.
         if bugs::is_enabled(Bug::WallClockExpiry) {
             return Some(clock::from_wall(clock::wall()));
         }
@@ -291,7 +303,7 @@ impl Replica {
     /// The bytes of many pieces of a file, read on another thread. `None`: some cannot be read from this node's log.
     pub async fn read_pieces(&self, pieces: Vec<Piece>) -> Option<Bytes> {
         let log = self.parts.log.clone();
-        blocking(move || Ok(concatenate(&log, pieces))).await.ok().flatten()
+        blocking(move || Ok(concatenate(&log, pieces))).await.unwrap_or(None)
     }
 
     /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being
@@ -302,14 +314,15 @@ impl Replica {
         tokio::spawn(async move { repair_body(&replica.parts, &replica.repairing, index, &damage).await });
     }
 
-    /// Read and verify everything that is stored here, now and at full speed. Returns the number of that pass, which
-    /// [`crate::ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
+    /// Request a pass of the scrub, which reads and verifies everything that is stored here, now and at full speed.
+    /// Returns the number of that pass, which [`crate::ScrubStatus::demand_done`] reaches when it is done. `None`: too
+    /// many passes are waiting.
     pub fn scrub(&self, repair: bool) -> Option<u64> {
         self.scrub.demand(repair)
     }
 
-    /// The bytes that can be written: a majority's disks have space for them, as far as this node knows. Only a leader
-    /// knows more than its own disk.
+    /// The bytes that can still be written. A leader returns what the disks of a majority have space for. Any other
+    /// node knows only its own disk.
     pub fn writable_bytes(&self) -> u64 {
         match self.leading() {
             Ok(_) => self.parts.disks.writable(&self.parts.voters()),
@@ -317,14 +330,15 @@ impl Replica {
         }
     }
 
-    /// Leader only: the bytes that may be promised to the queues of write-behind. They must fit on the witnesses too,
-    /// which have to keep these bodies if a data node fails.
+    /// Leader only: the bytes that may be promised to mounts with write-behind, for changes that they send later. These
+    /// bytes must fit on the witnesses too, because a witness has to keep the bodies if a data node fails.
     pub fn reservable_bytes(&self) -> u64 {
-        self.writable_bytes().min(self.parts.disks.free_on_witnesses(0))
+        let bytes_in_flight = 0;
+        self.writable_bytes().min(self.parts.disks.free_on_witnesses(bytes_in_flight))
     }
 
-    /// Wait until the voters that have just restarted can vote. Otherwise a transfer of leadership may fail, and
-    /// changes would wait for an election timeout.
+    /// Wait until the voters that have just restarted can vote. Call this before a transfer of leadership, which needs
+    /// their votes: after a failed transfer, changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
         let voters = self.parts.voters().all();
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
@@ -355,7 +369,7 @@ impl Replica {
         }
     }
 
-    /// Ask openraft to transfer leadership, after all leases have ended.
+    /// Wait until all leases that this leader has given have ended, and then ask openraft to transfer leadership.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TryError> {
         self.parts.leases.end_promises().await;
         self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
@@ -387,11 +401,12 @@ impl Replica {
     /// of the node may have started elsewhere.
     pub fn examine_itself(&self) {
         if let Err(rejection) = self.admission().admit(self.id(), &self.start) {
+            // This process is rejected, and must end.
             self.admission().expelled(rejection);
         }
     }
 
-    /// The last entry that is committed and durable in this node's log.
+    /// The index of the last entry that this node holds for good: it is applied here, and durable in this node's log.
     pub fn holds(&self) -> LogIndex {
         let durable = self.parts.log.state().durable.map_or(0, |id| id.index);
         self.parts.published.applied().min(LogIndex(durable))
@@ -419,9 +434,10 @@ impl Replica {
         }
 
         self.check_running()?;
-        // The errors are built afterwards, because that reads the metrics again.
+        // Building an error reads openraft's metrics again, so it must happen after this read has ended.
         let role = self.parts.metrics.read(|metrics| {
-            // The vote alone is not enough: after a restart, a former leader still has its committed vote.
+            // A committed vote, one whose candidate has won, is not enough: a former leader still has it after a
+            // restart.
             let leads = metrics.state.is_leader() && metrics.vote.committed;
             if metrics.running_state.is_err() {
                 Role::Stopped
@@ -486,7 +502,7 @@ fn concatenate(log: &Log, pieces: Vec<Piece>) -> Option<Bytes> {
     Some(bytes.into())
 }
 
-/// The leader in the metrics. This node counts only if it does lead.
+/// The leader that openraft's metrics name. They may still name this node when it no longer leads, which gives `None`.
 pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
 }

@@ -3,8 +3,9 @@
 //! For example, a client's write arrives with its data as the body. The leader then:
 //!
 //! 1. encodes the request, and waits until the bytes in flight leave room for it;
-//! 2. checks that the disks have space ([`crate::members::disks`]), and that the request is not late
-//!    ([`crate::base::barrier`]);
+//! 2. checks that the disks have space ([`crate::members::disks`]), and that the request is not *late*. Each attempt
+//!    carries the newest cluster time that its client knows. The attempt is late if that time is too old, or precedes
+//!    the last *barrier*, a moment at which some client lost a lock ([`crate::base::barrier`]);
 //! 3. stamps the request with the cluster time and the wall-clock time, and passes it to openraft;
 //! 4. waits until the entry is applied, and returns the state machine's outcome.
 //!
@@ -36,7 +37,7 @@ use tokio::task::JoinHandle;
 
 /// The most bytes of proposals that a leader has in flight: queued, replicated, not applied yet.
 pub(crate) const PROPOSED_BYTES_MAX: usize = 64 << 20;
-/// The smallest proposal counts for so many bytes. So there are at most 4096.
+/// A smaller proposal counts as so many bytes, which limits the proposals in flight to 4096.
 const PROPOSAL_BYTES_MIN: usize = 16 << 10;
 /// The bytes that the times of a stamp may add to an encoded command.
 const STAMP_BYTES_MAX: usize = 32;
@@ -72,18 +73,20 @@ impl Replica {
         self.propose_unless_late(request, body, None)
     }
 
-    /// Like [`Replica::propose`], but fails as late if the cluster time that the client had `heard` of is too old
-    /// ([`crate::base::barrier`]). The next attempt may then come without its body. If the leader has
-    /// [not kept](crate::base::late_bodies) the body, the refusal is [`BODY_DROPPED`].
+    /// Like [`Replica::propose`], but fails if the request is late. `client_time` is the newest cluster time that the
+    /// client knew when it sent this attempt. With `None`, the request is never late.
+    ///
+    /// The leader [keeps](crate::base::late_bodies) the body of a late attempt, so the next attempt may come without
+    /// it. If the leader has dropped the body by then, it refuses that attempt with [`BODY_DROPPED`].
     #[inline(never)]
     pub fn propose_unless_late(
         &self,
         request: Request,
         body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
     ) -> BoxFuture<'_, Result<Outcome, TryError>> {
         Box::pin(async move {
-            let proposed = self.begin_proposal(request, body, heard).await?;
+            let proposed = self.begin_proposal(request, body, client_time).await?;
             proposed.outcome().await
         })
     }
@@ -106,26 +109,26 @@ impl Replica {
         })
     }
 
-    /// Check and stamp a request. Returns when openraft has queued the proposal, without waiting for its outcome. If
-    /// `heard` is `None`, the request is never late.
+    /// Check and stamp a request. Returns when openraft has queued the proposal, without waiting for its outcome.
     async fn begin_proposal(
         &self,
         request: Request,
         mut body: Bytes,
-        heard: Option<ClusterTime>,
+        client_time: Option<ClusterTime>,
     ) -> Result<Proposed, TryError> {
         let leader = self.leading()?;
-        if let Some(heard) = heard {
-            self.tick_if_late(leader, heard).await?;
+        if let Some(client_time) = client_time {
+            self.tick_if_late(leader, client_time).await?;
         }
-        let repeats_late_attempt = heard.is_some() && body.is_empty() && request.command.body_length() > 0;
+        let repeats_late_attempt = client_time.is_some() && body.is_empty() && request.command.body_length() > 0;
         if repeats_late_attempt {
             let Some(kept) = self.late_bodies.take(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
         }
         // A new cluster gets the newest format before its first session.
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
-            // After a failure, the proposal below fails as well, or the membership task tries again.
+            // A failure can be ignored: either this request fails as well, or a background task raises the format
+            // later.
             let _ = self.raise_format_boxed().await;
         }
         #[cfg(feature = "bugs")]
@@ -140,7 +143,7 @@ impl Replica {
         let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
         let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
 
-        // The leadership is checked again after the wait, because the stamp belongs to this term.
+        // A new term may have begun during the wait for the permit, and the stamp must belong to the current term.
         let leader = self.leading()?;
         if request.command.format() > self.parts.published.state().format() {
             return Ok(Proposed::Refused(Refusal::Unsupported));
@@ -148,9 +151,10 @@ impl Replica {
         if let Some(refusal) = self.check_space(&request.command)? {
             return Ok(Proposed::Refused(refusal));
         }
+        // Set the clock for stamps, if this is the first proposal of the term.
         self.begin_time(leader).await?;
-        if let Some(heard) = heard {
-            let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), heard);
+        if let Some(client_time) = client_time {
+            let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), client_time);
             if !is_in_time {
                 self.late_bodies.keep(&request, body);
                 return Err(TryError::Late);
@@ -172,7 +176,9 @@ impl Replica {
                 Decision::Propose => {}
                 Decision::Refuse => return Ok(Some(Refusal::NoSpace)),
                 Decision::Transfer => {
-                    // The housekeeping transfers leadership, and the client looks for the next leader.
+                    // A majority has space, but this leader has none. A background task then transfers leadership, and
+                    // the client looks for the next leader. If no node has taken over for some time, the cluster is
+                    // full.
                     let may_still_succeed = disks.begin_transfer();
                     if may_still_succeed {
                         return Err(TryError::NotLeader { leader: None });
@@ -181,8 +187,9 @@ impl Replica {
                 }
             }
         }
-        // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
-        // unlock, are served as soon as there is space, or by another leader.
+        // Commands that add nothing, such as an unlock, may use the disk's reserve. But once that is exhausted too,
+        // what remains is kept for votes. The result is then an error, not a final refusal, so that the client tries
+        // again. It is served as soon as there is space, or by another leader.
         if disks.is_exhausted(self.in_flight()) {
             let is_other_with_space = |node: &NodeId| *node != self.parts.own && disks.has_space(*node);
             if self.parts.voters().all().iter().any(is_other_with_space) {
@@ -219,18 +226,21 @@ impl Replica {
         })))
     }
 
-    /// In an idle cluster, propose a tick before a request whose time `heard` is too old.
+    /// If the cluster is idle and `client_time` is too old, propose a tick, so that the request is found to be late.
     ///
-    /// The barrier compares `heard` with the time of the state, which is the only time that clients hear. In an idle
-    /// cluster that time stands still, so an old request would look recent. The tick brings the time up to date.
-    async fn tick_if_late(&self, leader: LeaderId, heard: ClusterTime) -> Result<(), TryError> {
+    /// The check for lateness compares `client_time` with the cluster time of the state, which is the only time that
+    /// clients learn. In an idle cluster that time stands still, so an old request would look recent. The tick brings
+    /// the time of the state up to date.
+    async fn tick_if_late(&self, leader: LeaderId, client_time: ClusterTime) -> Result<(), TryError> {
         self.begin_time(leader).await?;
         let applied = self.state().cluster_time();
         let now = self.clock.peek(leader.term, applied, Instant::now());
         let is_idle = Duration::from_nanos(now.0 - applied.0) > 2 * TICK_INTERVAL;
-        if is_idle && heard.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0 {
+        let is_too_old = client_time.0.saturating_add(COMMAND_AGE_NS_MAX) < now.0;
+        if is_idle && is_too_old {
             let ticked = self.propose(Request::sessionless(Command::Tick), Bytes::new()).await;
-            // Whatever has become of the tick, the caller's command was not proposed.
+            // The tick's error may say that its outcome is unknown. But the client's command was certainly not
+            // proposed, so it gets an error that says so.
             if ticked.is_err() {
                 return Err(TryError::NotLeader { leader: None });
             }
@@ -242,8 +252,8 @@ impl Replica {
     fn with_verdict(&self, mut request: Request) -> Request {
         let Request { session, sequence, .. } = request;
         let Command::Snapshot(command) = &mut request.command else { return request };
-        // A request that a delegation has blocked comes again after the recall. Its verdict is then reused, so that the
-        // holders of delegations pause only for a moment.
+        // If delegations block the snapshot, the node recalls them and proposes the request again. Their holders pause
+        // until then. Computing a verdict can take long, so the second proposal reuses the first verdict.
         let last = self.last_verdict.lock().clone();
         match last {
             Some(last) if last.session == session && last.sequence == sequence => *command = last.command,
@@ -255,7 +265,8 @@ impl Replica {
         request
     }
 
-    /// Leader only: whether the largest write would be refused for lack of space.
+    /// Leader only: whether the largest write would be refused for lack of space. A leader that has no contact with a
+    /// majority does not know their disks, and returns `false`.
     pub fn are_disks_full(&self) -> bool {
         self.parts.disks.decide(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
             && self.hears_leader(SILENT_AFTER)
@@ -272,12 +283,14 @@ impl Replica {
     fn stamp(&self, leader: LeaderId, request: Request, encoded: &[u8], body: Bytes) -> Result<Proposal, CodecError> {
         let wall = clock::wall();
         let applied = self.state().cluster_time();
+        // A deliberate bug for the simulation: with the wall clock as cluster time, a wrong clock expires files early.
         let cluster = if bugs::is_enabled(Bug::WallClockExpiry) {
             clock::from_wall(wall)
         } else {
             self.clock.stamp(leader.term, applied, Instant::now())
         };
         let command = payload::stamp(cluster, wall, encoded)?;
+        // Some commands, such as the end of a session, set a barrier at their stamp.
         self.barrier.note(leader.term, &request.command, cluster);
         Ok(Proposal { command, stamped: Arc::new(Stamped { cluster, wall, request }), body: Body::Bytes(body) })
     }
@@ -288,7 +301,8 @@ impl Replica {
     }
 }
 
-/// [`Bug::CasNotAtomic`]: the version is not compared again when the command is applied.
+/// A deliberate bug for the simulation ([`Bug::CasNotAtomic`]): the leader compares the version of a compare-and-swap
+/// now, and removes the condition from the command. So two swaps of the same version can both succeed.
 #[cfg(feature = "bugs")]
 fn decide_early(state: &keelfs_fs::State, mut request: Request) -> Request {
     use keelfs_fs::{Answer, Expected, Query};

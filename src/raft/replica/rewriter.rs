@@ -2,10 +2,11 @@
 //!
 //! For example, a program appends 100 bytes at a time, so each mebibyte of its file has ten thousand extents. The
 //! leader reads such a range, and proposes it as the body of one `Rewrite` entry, which replaces the extents with one.
-//! [`keelfs_fs::fragmentation`] chooses the ranges. This file reads and proposes them, and decides how much time and space that
-//! may take. There are two kinds of rewrites:
+//! [`keelfs_fs::fragmentation`] chooses the ranges. This file reads and proposes them, and decides how much time and
+//! space that may take. There are two kinds of rewrites:
 //!
-//! * Usually, a *tracker* of the files finds fragmented *windows*, parts of about one mebibyte, and these are rewritten.
+//! * From time to time, the leader *scans* the files for fragmented *windows*, parts of about one mebibyte. A
+//!   [`FragmentationTracker`] lists these windows, and the leader rewrites them.
 //! * While a disk is nearly full, the leader also *evacuates* bodies: it copies the little that files still use of a
 //!   body, so that the whole body can be freed.
 //!
@@ -31,14 +32,14 @@ use tokio::time::sleep;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval with [`Rewriting::Always`].
 const EAGER_INTERVAL: Duration = Duration::from_millis(100);
-/// A file is idle if it has not been written for so long.
+/// A file is *idle* if it has not been written for so long. Otherwise it is *busy*.
 const IDLE_TIME: Duration = Duration::from_secs(30);
-/// The tracker takes at most one part in so many of the time.
-const SURVEY_PARTS: u32 = 30;
-/// The pause after a rewrite is as long as the rewrite. While clients write, it is so many times as long, unless the
-/// rewrite is urgent.
+/// From the start of a scan to the next one, at least so many times the duration of the scan passes.
+const SCAN_INTERVAL_FACTOR: u32 = 30;
+/// Usually, the pause after a rewrite is as long as the rewrite took. While clients write, the pause is so many times
+/// as long, unless the rewrite is urgent.
 const BUSY_PAUSE_FACTOR: u32 = 4;
-/// A rewrite is urgent if it frees so many bytes for each hundred that it writes. Only urgent rewrites run while a
+/// A rewrite is *urgent* if it frees so many bytes for each hundred that it writes. Only urgent rewrites run while a
 /// member catches up.
 const URGENT_GAIN_PERCENT: i64 = 150;
 /// Rewrites of busy files must keep up with their writers. So each byte that clients write is a credit for one byte
@@ -47,16 +48,19 @@ const CREDIT_BYTES_MAX: u64 = 256 << 20;
 /// A disk is nearly full with less than `ROOM_BYTES` free, or less than one part in `ROOM_PARTS` of what it stores.
 const ROOM_BYTES: u64 = 1 << 30;
 const ROOM_PARTS: u64 = 4;
-/// With less than this free, only urgent rewrites run, because the log frees small bodies only some segments later.
+/// With less than this free, only urgent rewrites run. A rewrite takes its space at once, but the log frees the small
+/// bodies that it replaces only some segments later.
 const NON_URGENT_BYTES_MIN: u64 = 512 << 20;
 /// With less than this free, no windows are rewritten, and bodies are only evacuated.
 const WINDOWS_BYTES_MIN: u64 = 128 << 20;
-/// One evacuation may write an eighth of the free space, within these limits. A full disk takes that from its reserve.
+/// One evacuation may write an eighth of the free space, within these limits. On a full disk, it uses the *reserve*,
+/// the space that the log has set aside for that case.
 const EVACUATION_BYTES_MIN: u64 = 4 << 20;
 const EVACUATION_BYTES_MAX: u64 = 256 << 20;
 /// An evacuation needs so much free space, including the reserve. The rest of the reserve is for deletions.
 const RESERVE_BYTES_MIN: u64 = 32 << 20;
-/// How often the memory of the snapshots is counted.
+/// Snapshots of the tree keep the extents that a rewrite replaces, which takes memory. The memory that is left for this
+/// is counted again after so long.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whether a node rewrites files while it leads.
@@ -103,7 +107,7 @@ impl Replica {
         self.rewritten_bytes.load(Relaxed)
     }
 
-    /// How many of its rewrites have failed since it started.
+    /// How many rewrites of this node have failed since it started.
     pub fn failed_rewrites(&self) -> u64 {
         self.failed_rewrites.load(Relaxed)
     }
@@ -123,19 +127,23 @@ struct Rewriter<'a> {
     /// The mode is [`Rewriting::Always`].
     is_eager: bool,
     tracker: FragmentationTracker,
-    /// What the last tracker has seen.
+    /// The indexes at the last scan. If they are unchanged, another scan would find nothing new.
     scanned: ScannedAt,
-    next_survey: Instant,
-    /// The applied entry at earlier times, oldest first. Only the first may be older than [`IDLE_TIME`].
-    marks: VecDeque<(Instant, LogIndex)>,
-    /// No disk was nearly full at the last tracker.
+    /// The earliest time for the next scan.
+    next_scan: Instant,
+    /// Earlier times, each with the index that was applied then, oldest first. Only the first may be older than
+    /// [`IDLE_TIME`]. This is never empty.
+    applied_history: VecDeque<(Instant, LogIndex)>,
+    /// No disk was nearly full at the last scan.
     has_space: bool,
-    /// How much more memory rewrites may cause the snapshots of the tree to take, and when that is counted again.
+    /// How many more bytes of memory the snapshots of the tree may take because of rewrites.
     spare_memory: u64,
+    /// When `spare_memory` is counted again.
     next_count: Instant,
-    /// The last purged entry when no body was worth an evacuation. There is no new search until that changes.
+    /// Only the bodies of purged entries are evacuated. If the last search has found none that is worth it, this is the
+    /// last purged entry at that time. The next search waits for a further purge, or for a scan of all extents.
     nothing_to_evacuate_at: Option<LogIndex>,
-    /// The bodies that the last evacuation should free.
+    /// The bodies that the last evacuation has emptied, and that the log has not freed yet.
     evacuated: BTreeSet<LogIndex>,
     /// The bodies of which no node has an intact copy.
     unreadable: BTreeSet<LogIndex>,
@@ -145,7 +153,7 @@ struct Rewriter<'a> {
     credit_bytes: u64,
 }
 
-/// The two indexes on which a tracker depends, besides the free space.
+/// The two indexes on which the result of a scan depends, besides the free space.
 #[derive(Default, PartialEq, Eq)]
 struct ScannedAt {
     applied: LogIndex,
@@ -170,8 +178,8 @@ impl Rewriter<'_> {
             is_eager,
             tracker: FragmentationTracker::default(),
             scanned: ScannedAt::default(),
-            next_survey: now,
-            marks: VecDeque::from([(now, LogIndex(0))]),
+            next_scan: now,
+            applied_history: VecDeque::from([(now, LogIndex(0))]),
             has_space: false,
             spare_memory: 0,
             next_count: now,
@@ -183,19 +191,21 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Scan and rewrite in turns, until the due rewrites are done.
+    /// Scan and rewrite in turns, until no rewrite is due.
     async fn round(&mut self) -> io::Result<()> {
         loop {
-            self.mark_time();
+            self.record_applied();
+            // A witness lacks the data that a rewrite copies.
             if self.replica.is_witness() || self.would_fill_witness() {
                 return Ok(());
             }
-            let evacuation = self.update_tracker();
+            let evacuation = self.scan_if_due();
             for rewrite in evacuation {
                 self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
 
-            let end = self.next_survey.max(Instant::now() + INTERVAL);
+            // Rewrite windows until the next scan is due. If they are done before that, no work is left.
+            let end = self.next_scan.max(Instant::now() + INTERVAL);
             self.rewrite_windows(end).await?;
             let has_finished_early = Instant::now() < end;
             if has_finished_early {
@@ -206,8 +216,9 @@ impl Rewriter<'_> {
 
     /// Whether rewrites must wait for the sake of a witness.
     ///
-    /// The horizon stands still unless the data nodes that keep up are a majority. A witness would then have to keep
-    /// all old data that is rewritten. In that case rewrites run only if this node needs the space.
+    /// A witness frees a new body only when data nodes that are a majority of the voters have it. While too few data
+    /// nodes keep up, the witness would have to keep all data that is rewritten. In that case, rewrites run only if
+    /// this node needs the space that they free.
     fn would_fill_witness(&self) -> bool {
         let parts = &self.replica.parts;
         let witnesses = self.replica.witnesses();
@@ -217,43 +228,43 @@ impl Rewriter<'_> {
         }
         let keeps_up =
             |node| !witnesses.contains(&node) && parts.disks.has_space(node) && !catching_up.contains_key(&node);
-        let horizon_rises = parts.voters().have_majority(keeps_up);
-        !horizon_rises && !parts.disks.is_nearly_full()
+        let can_witnesses_free = parts.voters().have_majority(keeps_up);
+        !can_witnesses_free && !parts.disks.is_nearly_full()
     }
 
-    /// Remember which entry is applied now, and forget the marks that [`Rewriter::idle_after`] no longer needs.
-    fn mark_time(&mut self) {
-        self.marks.push_back((Instant::now(), self.replica.state().applied()));
-        while self.marks.get(1).is_some_and(|(time, _)| time.elapsed() >= IDLE_TIME) {
-            self.marks.pop_front();
+    /// Record which entry is applied now, and forget the records that [`Rewriter::idle_after`] no longer needs.
+    fn record_applied(&mut self) {
+        self.applied_history.push_back((Instant::now(), self.replica.state().applied()));
+        while self.applied_history.get(1).is_some_and(|(time, _)| time.elapsed() >= IDLE_TIME) {
+            self.applied_history.pop_front();
         }
     }
 
     /// The entry that was applied [`IDLE_TIME`] ago. A file is idle if it was not written after this entry.
     fn idle_after(&self) -> LogIndex {
-        let (_, applied) = self.marks[0];
+        let (_, applied) = self.applied_history[0];
         applied
     }
 
-    /// Update the tracker, if that is due and something may have changed. Returns the rewrites of an evacuation, if a
-    /// disk is nearly full.
-    fn update_tracker(&mut self) -> Vec<Rewrite> {
+    /// Scan the files and update the tracker, if that is due and something may have changed. Returns the rewrites of an
+    /// evacuation, if a disk is nearly full.
+    fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
         let is_unchanged = current == self.scanned && self.has_space;
-        if began < self.next_survey || is_unchanged {
+        if began < self.next_scan || is_unchanged {
             return Vec::new();
         }
         let evacuation = compute(|| {
             self.measure_room();
-            let has_visited_all_extents = self.with_rules(|rules, tracker| tracker.update(rules));
+            let has_visited_all_extents = self.with_policy(|policy, tracker| tracker.update(policy));
             if has_visited_all_extents {
                 self.nothing_to_evacuate_at = None;
             }
             self.plan_evacuation()
         });
         self.scanned = current;
-        self.next_survey = began + SURVEY_PARTS * began.elapsed();
+        self.next_scan = began + SCAN_INTERVAL_FACTOR * began.elapsed();
         evacuation
     }
 
@@ -268,26 +279,28 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Call `ask` with the tracker, and with the rules that decide what is worth a rewrite in the current state.
-    fn with_rules<T>(&mut self, ask: impl FnOnce(&RewritePolicy, &mut FragmentationTracker) -> T) -> T {
+    /// Call `ask` with the policy, which decides what is worth a rewrite in the current state, and with the tracker.
+    fn with_policy<T>(&mut self, ask: impl FnOnce(&RewritePolicy, &mut FragmentationTracker) -> T) -> T {
         let state = &self.replica.state();
         let log = &self.replica.parts.log;
         let idle_after = self.idle_after();
+        // The policy takes a body without a length as unreadable, and plans no rewrite of it.
         let body_length = &|index: LogIndex| log.body_length(index.0).filter(|_| !self.unreadable.contains(&index));
         let room = match (self.has_space, self.spare_memory) {
             (false, _) => SpareCapacity::NoSpace,
             (true, 0) => SpareCapacity::NoMemory,
             (true, _) => SpareCapacity::Plenty,
         };
-        let rules = RewritePolicy { state, body_length, room, rested: idle_after, is_eager: self.is_eager };
-        ask(&rules, &mut self.tracker)
+        let policy = RewritePolicy { state, body_length, room, rested: idle_after, is_eager: self.is_eager };
+        ask(&policy, &mut self.tracker)
     }
 
     /// The rewrites of the next evacuation, if one is due.
     fn plan_evacuation(&mut self) -> Vec<Rewrite> {
         let state = self.replica.state();
         let log = &self.replica.parts.log;
-        // An evacuation begins only when the bodies of the last one have been freed. A backup may delay that.
+        // An evacuation begins only when the log has freed the bodies that the last one has emptied. A backup that
+        // still reads them may delay that. A body to which a file still refers was not emptied, and is not waited for.
         self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
         let is_due = !self.has_space && self.evacuated.is_empty() && self.nothing_to_evacuate_at != Some(purged);
@@ -296,7 +309,7 @@ impl Rewriter<'_> {
         }
 
         let budget = (self.replica.parts.disks.least_free() / 8).clamp(EVACUATION_BYTES_MIN, EVACUATION_BYTES_MAX);
-        let rewrites = self.with_rules(|rules, _| rules.rewrites_for_full_disks(purged, budget));
+        let rewrites = self.with_policy(|policy, _| policy.rewrites_for_full_disks(purged, budget));
         self.evacuated = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
         self.nothing_to_evacuate_at = rewrites.is_empty().then_some(purged);
         rewrites
@@ -312,8 +325,8 @@ impl Rewriter<'_> {
             if is_too_full || Instant::now() >= end {
                 break;
             }
-            // The window may have changed since the tracker.
-            let examined = compute(|| self.with_rules(|rules, tracker| tracker.examine(rules, window)));
+            // The window may have changed since the scan.
+            let examined = compute(|| self.with_policy(|policy, tracker| tracker.examine(policy, window)));
             let Some(fragmented) = examined else { continue };
             let pace = Pace { is_urgent: fragmented.gain_percent >= URGENT_GAIN_PERCENT, is_busy: fragmented.is_busy };
             for rewrite in fragmented.rewrites {
@@ -329,6 +342,7 @@ impl Rewriter<'_> {
         let began = Instant::now();
         let Some(body) = self.read_or_repair(&rewrite).await else { return Ok(()) };
         let bytes = body.len() as u64;
+        // The memory that the snapshots of the tree will take for the replaced extents.
         let snapshot_memory = replica.state().charge_of(&rewrite);
         let outcome = replica.propose(Request::sessionless(Command::Rewrite(rewrite)), body).await.map_err(io_error)?;
         outcome.map_err(io_error)?;
@@ -342,8 +356,8 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    /// Account for a rewrite of so many bytes. Returns the length of the pause after it, as a multiple of its own
-    /// duration.
+    /// Update the credit after a rewrite of so many bytes. Returns the length of the pause after the rewrite, as a
+    /// multiple of the time that the rewrite took.
     fn pause_factor(&mut self, bytes: u64, Pace { is_urgent, is_busy }: Pace) -> u32 {
         let log = &self.replica.parts.log;
         let applied = self.replica.state().applied();
@@ -355,12 +369,13 @@ impl Rewriter<'_> {
             self.credit_bytes -= bytes;
             return 0;
         }
+        // Without clients, this rewrite would be the only entry since the previous one.
         let do_clients_write = applied.0 > previous.0 + 1;
         if do_clients_write && !is_urgent { BUSY_PAUSE_FACTOR } else { 1 }
     }
 
-    /// Read the data of a rewrite. `None`: a body is damaged, or no longer used. A repair was then tried, and the
-    /// window stays due.
+    /// Read the data of a rewrite. `None`: a body is damaged, or was freed meanwhile. This function has then tried to
+    /// repair the body, and a later round tries the rewrite again.
     async fn read_or_repair(&mut self, rewrite: &Rewrite) -> Option<Bytes> {
         let replica = self.replica;
         let log = &replica.parts.log;
@@ -369,6 +384,7 @@ impl Rewriter<'_> {
             Err(failed) => failed,
         };
         repair_body(&replica.parts, &replica.repairing, extent.index, &damage.to_string()).await;
+        // If a file needs the body and the repair has not helped, later rewrites leave the body out.
         if replica.state().refers_to(extent.index) && compute(|| read(log, &[extent])).is_err() {
             self.unreadable.insert(extent.index);
         }

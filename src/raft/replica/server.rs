@@ -28,18 +28,20 @@ use tokio::time::timeout;
 
 /// How long a request for a hash waits until its entry is applied. The sender is often slightly ahead.
 const HASH_WAIT: Duration = Duration::from_secs(2);
-/// How long openraft may take for an append without entries. The response to an announcement of a commit index waits
-/// for the disk, and without this limit many of them would fill the connection of the heartbeats.
+/// How long openraft may take for an AppendEntries request without entries. If such a request brings a new commit
+/// index, openraft responds only after the disk has synced. Without this limit, many waiting requests would fill the
+/// connection, which also carries the heartbeats.
 const HEARTBEAT_WAIT: Duration = Duration::from_millis(400);
 /// A follower without readers applies so many entries at once, while entries keep coming.
 const APPLY_BATCH_ENTRIES: u64 = 16;
 
 /// Why a node refuses to vote while a leader may still be trusted
 /// ([`Trust::may_vote`](crate::leases::Trust::may_vote)).
-const SILENT: &str = "this node does not vote yet: another leader may be trusted";
+const MAY_NOT_VOTE_YET: &str = "this node does not vote yet: another leader may be trusted";
 
 impl Replica {
-    /// Respond to a Raft message of a peer (kinds below 64). Must be called in the order of arrival on a connection.
+    /// Respond to a Raft message of a peer. Must be called in the order in which the messages of a connection arrive.
+    /// Raft's messages are those whose kind is below 64.
     #[inline(never)]
     pub fn handle(&self, from: &Caller, message: Message) -> BoxFuture<'static, Message> {
         let replica = self.clone();
@@ -70,11 +72,12 @@ impl Replica {
             messages::VOTE | messages::PRE_VOTE | messages::TRANSFER if !admission.is_admitted() => {
                 Message::refused(NOT_ADMITTED)
             }
-            messages::VOTE | messages::PRE_VOTE if !leases.trust.may_vote() => Message::refused(SILENT),
+            messages::VOTE | messages::PRE_VOTE if !leases.trust.may_vote() => Message::refused(MAY_NOT_VOTE_YET),
             messages::VOTE | messages::PRE_VOTE => answer(kind, &self.vote(kind, messages::header(&message)?).await?),
             messages::TRANSFER => answer(kind, &self.accept_transfer(messages::header(&message)?).await?),
             messages::SNAPSHOT_BEGIN => {
                 let begin: messages::SnapshotBegin = messages::header(&message)?;
+                // As with entries, the response promises the sender that this node elects no other leader for a while.
                 leases.trust.hear(Vote::from(begin.vote).leader_id);
                 answer(kind, &self.installer.begin(raft, &self.parts, node, begin).await?)
             }
@@ -107,7 +110,9 @@ impl Replica {
             messages::FORMAT_READ => answer(kind, &FORMAT),
             messages::TIME_PASSED => answer(kind, &downtime.time_now(messages::header(&message)?)),
             messages::LEASE => answer(kind, &leases.lease(node, &messages::header(&message)?)),
+            // The leader asks a data node for the index of its newest Raft snapshot.
             messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),
+            // The leader tells a witness the index up to which it may free all bodies.
             messages::HORIZON => {
                 self.parts.retention.hear(messages::header(&message)?);
                 answer(kind, &())
@@ -122,7 +127,9 @@ impl Replica {
         let request = openraft::raft::VoteRequest {
             vote: request.vote.into(),
             last_log_id: request.last.map(log_id),
-            // The request only says that some leader has handed over. This node knows which one has told it so.
+            // During a transfer of leadership, voters may elect the successor at once. The request says only that there
+            // is a transfer, and may be outdated. So openraft gets the leader that has itself told this node of a
+            // transfer.
             leadership_transfer_from: self.parts.leases.trust.handed_over().filter(|_| request.transfer),
         };
         let response = match kind {
@@ -139,6 +146,7 @@ impl Replica {
     /// Handle the leader's message that it transfers leadership, to this node or to another one.
     async fn accept_transfer(&self, Transfer { from, to, last }: Transfer) -> anyhow::Result<Transferred> {
         let from = Vote::from(from);
+        // The leader has ended its leases, so this node may now vote for the successor.
         self.parts.leases.trust.hand_over(from.leader_id);
         let request = TransferLeaderRequest::new(from, to, last.map(log_id));
         self.raft.handle_transfer_leader(request).await??;
@@ -156,10 +164,11 @@ impl Replica {
         Ok(response)
     }
 
-    /// Whether this follower may ignore the commit index of a request, and apply those entries with later ones.
+    /// Whether this follower may ignore the commit index of a request, and apply the committed entries later.
     ///
-    /// Applying and publishing one entry costs much more than its share of a batch. So a follower whose state nobody
-    /// needs ignores most commit indexes. If the majority is lost meanwhile, local reads here may lack up to one batch.
+    /// Applying and publishing entries one by one costs much more than doing so in batches. So a follower whose state
+    /// nobody needs ignores most commit indexes. Cost: if the cluster loses its majority meanwhile, this node's state
+    /// may lack up to one batch of committed entries.
     pub(crate) fn may_apply_later(&self, request: &AppendRequest) -> bool {
         let Parts { published, leases, .. } = &*self.parts;
         let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
@@ -177,28 +186,32 @@ impl Replica {
     fn append(&self, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
         let raft = self.raft.clone();
         let disks = self.parts.disks.clone();
+        // For monitoring and clients: some leader is within reach.
         self.parts.peers.heard_leader();
         let mut request = match messages::append_request(message) {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),
         };
+        // The response will promise this leader that the node elects no other leader for a while.
         self.parts.leases.trust.hear(request.vote.leader_id);
 
+        // Reserve disk space for the entries. A heartbeat needs none.
         let bytes = match request.entries.len() {
             0 => 0,
             entries => message.header.len() + message.body.len() + entries * RECORD_BYTES,
         };
         let with_bodies = !message.body.is_empty();
-        let Some(accepted) = disks.accept(bytes as u64, with_bodies) else {
+        let Some(reservation) = disks.accept(bytes as u64, with_bodies) else {
             return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
         };
 
-        // Heartbeats and announcements come on another connection than entries, and need no order.
+        // Requests without entries, such as heartbeats, come on another connection than entries, and need no order.
         let parts = self.parts.clone();
         if purpose != Purpose::Append {
             return async move {
                 let result = timeout(HEARTBEAT_WAIT, raft.append_entries(request)).await??;
-                // The leader would otherwise report this node as healthy, and count it for a majority.
+                // With a hung disk, refuse. The leader would otherwise report this node as healthy, and count it for a
+                // majority.
                 ensure!(parts.syncs.stalled_time() < HUNG_TIME, "this node's disk does not respond");
                 Ok(appended(result.into(), disks.report()))
             }
@@ -211,10 +224,12 @@ impl Replica {
         let result = self.append_queue.submit(raft, request);
         async move {
             // The space stays reserved until the entries are durable.
-            let _accepted = accepted;
+            let _reservation = reservation;
             let result = result.await?;
-            let report = if result.is_ok() { parts.leases.carried_report() } else { None };
-            Ok(messages::with_report(appended(result.into(), disks.report()), report))
+            // A node with a lease must report which entries it has heard. The response carries that, and saves a
+            // request.
+            let lease_report = if result.is_ok() { parts.leases.carried_report() } else { None };
+            Ok(messages::with_report(appended(result.into(), disks.report()), lease_report))
         }
         .boxed()
     }

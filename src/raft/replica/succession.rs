@@ -1,9 +1,12 @@
 //! A follower watches its leader, and starts an early election when the leader's process has ended.
 //!
-//! After the leader's last message, openraft waits for the [voter lease](crate::leases::Trust), which is needed for
-//! safety. It then waits for an election timeout, in case the leader is only slow. But a leader whose machine refuses
-//! connections, or runs a new process, is not slow. Then the voters campaign as soon as the voter lease has ended, one
-//! after the other, and witnesses last. A pre-vote comes first, so a mistake deposes nobody.
+//! After each message of the leader, a voter votes for no other node for a fixed time, the
+//! [*voter lease*](crate::leases::Trust). Reads under leases are safe only because of that. When the voter lease has
+//! ended, openraft waits for a further election timeout, in case the leader is only slow.
+//!
+//! But a leader whose machine refuses connections, or runs a new process, has ended. Then the voters campaign as soon
+//! as the voter lease has ended. They take turns, and witnesses come last. Each campaign begins with a pre-vote, which
+//! asks the voters without raising the term. So a mistaken campaign deposes no working leader.
 
 use crate::base::payload::MembersAt;
 use crate::base::settings::Timing;
@@ -22,28 +25,34 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     // The time between the campaigns of two voters. It is enough for an election, and for the voter leases of the
     // others to end.
     let turn = timing.heartbeat / 2;
+    let voter_lease = timing.election_max;
     parts.admission.admitted().await;
-    // No message wakes this task. No pause is much longer than a voter lease, so a new leader is noticed in time.
+    // This loop polls, so that the leader's messages need not wake it. It never sleeps much longer than a voter lease,
+    // so it also notices in time when a new leader falls silent.
     loop {
-        let Some((leader, heard)) = last_message_of_leader(&parts) else {
+        let Some((leader, last_message_at)) = last_message_of_leader(&parts) else {
             sleep(timing.election_min).await;
             continue;
         };
-        let is_still_silent = || last_message_of_leader(&parts) == Some((leader, heard));
+        let is_still_silent = || last_message_of_leader(&parts) == Some((leader, last_message_at));
 
-        let voter_lease_end = heard + timing.election_max;
-        let own_turn = voter_lease_end + turn / 4 + turn * voters_before(&parts, leader.node_id);
+        // Sleep until this node may campaign, if the leader sends nothing more. Even the first turn begins a little
+        // after the end of the voter lease.
+        let first_turn = last_message_at + voter_lease + turn / 4;
+        let own_turn = first_turn + turn * voters_before(&parts, leader.node_id);
         sleep_until(own_turn.into()).await;
         if !is_still_silent() {
             continue;
         }
 
-        let leader_has_ended = has_ended(&parts, leader.node_id, heard, timing).await;
+        let leader_has_ended = has_ended(&parts, leader.node_id, last_message_at, timing).await;
+        // A message of a leader may have arrived during that check.
         if leader_has_ended && is_still_silent() {
             let with_pre_vote = true;
             // Fails only if Raft has stopped.
             let _ = raft.trigger().elect(with_pre_vote).await;
         }
+        // Pause before the next check, so that an election has time to end.
         sleep(timing.election_max).await;
     }
 }
@@ -52,9 +61,10 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
 fn last_message_of_leader(parts: &Parts) -> Option<(LeaderId, Instant)> {
     // The vote is read each time: a node that has voted for a successor meanwhile must not campaign against it.
     let vote = parts.metrics.read(|metrics| metrics.vote);
-    let (leader, heard) = parts.leases.trust.heard()?;
+    let (leader, arrived_at) = parts.leases.trust.heard()?;
+    // openraft calls a vote committed once its candidate is known to have won.
     let is_followed = vote.committed && vote.leader_id == leader;
-    (is_followed && leader.node_id != parts.own).then_some((leader, heard))
+    (is_followed && leader.node_id != parts.own).then_some((leader, arrived_at))
 }
 
 /// How many voters campaign before this node: data nodes come before witnesses, and lower ids before higher ones.
@@ -64,15 +74,17 @@ fn voters_before(parts: &Parts, leader: NodeId) -> u32 {
     voters.filter(|voter| order(*voter) < order(parts.own) && *voter != leader).count() as u32
 }
 
-/// Whether the process that ran on `node` at the time `heard` has certainly ended.
-async fn has_ended(parts: &Parts, node: NodeId, heard: Instant, timing: Timing) -> bool {
+/// Whether the process that ran on `node` at the time `last_message_at` has certainly ended.
+async fn has_ended(parts: &Parts, node: NodeId, last_message_at: Instant, timing: Timing) -> bool {
     let Some(address) = parts.peers.address_of(node) else { return false };
+    // The response does not matter, only the connection: it is refused, or its handshake shows which process runs
+    // there.
     let introduction = parts.admission.introduction();
     let asked = parts.peers.ask::<_, MembersAt>((node, address), INTRODUCE, &introduction, timing.heartbeat).await;
     let net_error = asked.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<NetError>());
     if net_error.is_some_and(NetError::nothing_listens) {
         return true;
     }
-    // A new process of that node has replaced the old one.
-    parts.admission.appeared(node).is_some_and(|appeared| appeared > heard)
+    // If the node's latest process has appeared after the last message, it has replaced the process that led.
+    parts.admission.appeared(node).is_some_and(|appeared| appeared > last_message_at)
 }

@@ -1,8 +1,9 @@
 //! The cluster time at which a leader's term begins.
 //!
-//! Usually a new leader continues from the last stamp that it has applied. But if that stamp may be old, as after a
-//! power failure of all nodes, the leader first asks the voters how much time has passed
-//! ([`crate::members::downtime`]).
+//! Only leaders advance the cluster time, and usually a new leader continues from the last stamp that it has applied.
+//! But after a power failure of all nodes, that stamp may be hours old, and files would expire hours late. So unless
+//! the leader has seen the stamp a moment ago, it first asks the voters what the cluster time would be by now. Each
+//! voter computes that from its own wall clock ([`crate::members::downtime`]).
 
 use super::Replica;
 use crate::base::types::LeaderId;
@@ -12,6 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_base::timing::DOWNTIME_MIN;
 use keelfs_fs::ClusterTime;
+use keelfs_net::NodeId;
 use keelfs_protocol::TryError;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
@@ -19,26 +21,30 @@ use std::time::{Duration, Instant};
 
 /// How long the voters may take to respond.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
-/// How long the others may take after a majority has responded. They may confirm a later time.
+/// How long the remaining voters may take after a majority has responded. With them, a majority may confirm a later
+/// time.
 const MORE_TIME: Duration = Duration::from_millis(200);
 
 impl Replica {
-    /// Set the clock for the term of `leader`, unless it is set. Must be called before each stamp.
+    /// Set the clock from which this node stamps entries in the term of `leader`, which is this node. Must be called
+    /// before each stamp, but does its work only once in a term.
     pub(super) async fn begin_time(&self, leader: LeaderId) -> Result<(), TryError> {
         if self.clock.has_begun(leader.term) {
             return Ok(());
         }
         let _one_at_a_time = self.beginning.lock().await;
+        // Another proposal may have set the clock while this one waited for the lock.
         if self.clock.has_begun(leader.term) {
             return Ok(());
         }
         self.wait_for_own_entry(leader).await?;
         let confirmed = match self.parts.published.stamped() {
-            Some(last) if !self.parts.downtime.has_just_seen(last.term) => self.time_of_majority(last.term).await,
-            _ => None,
+            Some(last) if self.parts.downtime.has_just_seen(last.term) => None,
+            Some(last) => self.time_of_majority(last.term).await,
+            None => None,
         };
         let applied = self.parts.published.state().cluster_time();
-        let time = confirmed.map_or(applied, |time| time.max(applied));
+        let time = confirmed.map_or(applied, |confirmed| confirmed.max(applied));
         let passed = Duration::from_nanos(time.0 - applied.0);
         if passed >= DOWNTIME_MIN {
             tracing::info!("the last entry is {} s old, as a majority of the clocks confirms", passed.as_secs());
@@ -64,8 +70,10 @@ impl Replica {
         }
     }
 
-    /// The latest cluster time that a majority of the clocks confirms. `term` is that of the last stamp. `None`: too
-    /// few voters know the time.
+    /// The latest cluster time that a majority of the voters confirms. For example, three voters that report 10, 20 and
+    /// 30 confirm 20. `None`: too few voters know the time.
+    ///
+    /// `term` is the term of the last stamp. Only a voter that has seen a stamp of that term knows the time.
     async fn time_of_majority(&self, term: u64) -> Option<ClusterTime> {
         let Parts { own, peers, downtime, .. } = &*self.parts;
         let voters = self.parts.voters();
@@ -81,14 +89,16 @@ impl Replica {
         if let Some(time) = downtime.time_now(term) {
             times.insert(*own, time);
         }
+        let confirmed = |times: &BTreeMap<NodeId, ClusterTime>| voters.reached(|node| times.get(&node).copied());
+        // Collect responses until all have arrived, or until the deadline.
         while let Ok(Some(answer)) = tokio::time::timeout_at(deadline.into(), answers.next()).await {
             if let Some((node, time)) = answer {
                 times.insert(node, time);
             }
-            if voters.reached(|node| times.get(&node).copied()).is_some() {
+            if confirmed(&times).is_some() {
                 deadline = deadline.min(Instant::now() + MORE_TIME);
             }
         }
-        voters.reached(|node| times.get(&node).copied())
+        confirmed(&times)
     }
 }

@@ -1,18 +1,23 @@
 //! Witnesses: voters with the log and the state, which keep a body only until enough data nodes have it.
 //!
-//! One rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of
-//! the voters.** A data node *covers* the entries up to its newest snapshot. A witness frees the bodies up to the
-//! *horizon*, and treats later bodies as every node does. The leader checks the rule when it raises the horizon and
-//! when it changes the voters, and does only one of these at a time.
+//! In this file, a snapshot is always a Raft snapshot, and a body is *live* while a file refers to it.
+//!
+//! A witness frees all bodies up to a log index, the *horizon*, and treats later bodies as every node does. A data node
+//! *covers* the entries up to its newest snapshot. One rule keeps every live body on a majority of the disks: **the
+//! data nodes that cover the horizon are a majority of the voters.** The leader checks the rule when it raises the
+//! horizon and when it changes the voters, and does only one of these at a time.
 //!
 //! For example, the snapshots of two data nodes are at the entries 900 and 700, and the third voter is a witness. A
 //! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
 //! there.
 //!
-//! Decision: a snapshot counts, not the entries that a node has acknowledged. After a restart, a node distrusts its own
-//! bodies above its snapshot ([`crate::repair::install`]), and would ask the witness for bodies that it has freed.
+//! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. A restarted node
+//! begins at its snapshot. If it then [installs](crate::repair::install) a leader's snapshot, it fetches the bodies of
+//! the entries that it has not applied, because its own copies may be uncommitted. If the leader is a witness that has
+//! freed these bodies, that would fail.
 //!
-//! A witness must be able to lead, because it may have entries that the remaining data node lacks.
+//! A witness must be able to lead: after the loss of one data node, the witness may have entries that the other one
+//! lacks.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -40,13 +45,15 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// How long a change of the voters waits for snapshots, and how often it asks for them.
 const COVER_TIME: Duration = Duration::from_secs(3);
 const COVER_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a hand-over. If the successor reaches no majority, each try costs an election.
+/// The pause after a witness has tried to transfer leadership. If the successor reaches no majority, each try costs an
+/// election.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
-/// Counting the kept bytes takes at most one part in so many of the time.
-const COUNT_PARTS: u32 = 50;
+/// The pause after a count of the bytes that a witness keeps is so many times as long as the count.
+const COUNT_PAUSE_FACTOR: u32 = 50;
 
 impl Replica {
     pub fn is_witness(&self) -> bool {
+        // Only a witness has a horizon of its own.
         self.parts.retention.horizon(&self.state()).is_some()
     }
 
@@ -60,7 +67,8 @@ impl Replica {
         self.is_witness().then(|| self.kept_bytes.load(Relaxed))
     }
 
-    /// On a witness: a data node that can probably answer reads.
+    /// On a witness: the address of a data node that can probably answer reads, preferably the leader. `None`: there is
+    /// none, or this node is a data node itself.
     pub fn data_node(&self) -> Option<SocketAddr> {
         if !self.is_witness() {
             return None;
@@ -72,8 +80,10 @@ impl Replica {
         self.address(node)
     }
 
-    /// Run all background tasks for witnesses, until the future is dropped. The tasks are separate, because a proposal
-    /// may wait for a full witness, which must still be sent the horizon.
+    /// Run all background tasks for witnesses, until the future is dropped.
+    ///
+    /// Raising the horizon and announcing it are separate tasks. The entry that raises it may wait for a witness whose
+    /// disk is full, and that witness must still be told the current horizon, so that it frees space.
     #[inline(never)]
     pub fn tend_witnesses(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -81,7 +91,8 @@ impl Replica {
         })
     }
 
-    /// Wait for the next interval in which this node leads a cluster with witnesses.
+    /// Wait for the next interval in which this node leads a cluster with witnesses. Returns what it knows of the
+    /// members.
     async fn next_round(&self) -> MembershipView {
         loop {
             until_next(INTERVAL).await;
@@ -95,13 +106,14 @@ impl Replica {
     async fn advance_horizon(&self) {
         loop {
             let view = self.next_round().await;
-            // After a failure, the next round finds the same again.
+            // After a failure, the next round tries again.
             let _ = self.raise_horizon(&view).await;
         }
     }
 
     /// Ask the data nodes for their snapshots, and raise the horizon to what a majority of the voters covers.
     pub(super) async fn raise_horizon(&self, view: &MembershipView) -> Result<(), TryError> {
+        // The horizon is computed for one set of voters, so wait until the membership is committed.
         if !view.committed {
             return Ok(());
         }
@@ -109,28 +121,33 @@ impl Replica {
         let snapshots = self.newer_snapshots(view, LogIndex(0)).await;
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
+        // For a node without a newer snapshot, the state has the index that was recorded last.
         let covered = |node| snapshots.get(&node).copied().or(state.covered_by(node));
         let horizon = if bugs::is_enabled(Bug::HorizonSkipsSilentNode) {
+            // A deliberate bug for the simulation: silent data nodes are ignored, so too few disks may have a body.
             view.responding.iter().copied().filter_map(covered).min()
         } else {
             view.voters.reached(covered)
         };
-        self.propose_coverage(view, snapshots, horizon.unwrap_or_default()).await
+        // If no majority covers anything, the index 0 leaves the horizon where it is.
+        self.propose_coverage(view, snapshots, horizon.unwrap_or(LogIndex(0))).await
     }
 
     /// Before a change of the voters, wait until a majority of the future `voters` covers the horizon. Returns a lock,
     /// and the horizon stands still until that is dropped.
     pub(super) async fn hold_horizon(&self, voters: &BTreeSet<NodeId>) -> Result<OwnedMutexGuard<()>, MemberError> {
-        let held = self.horizon_lock.clone().lock_owned().await;
+        let guard = self.horizon_lock.clone().lock_owned().await;
         let deadline = Instant::now() + COVER_TIME;
-        // An earlier leader may have raised the horizon in an entry that is not applied yet.
-        let is_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
-        while is_current && Instant::now() < deadline {
+        // An earlier leader may have raised the horizon in an entry that is not applied yet, so apply all committed
+        // ones.
+        let is_state_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
+        while is_state_current && Instant::now() < deadline {
             let view = self.view(self.silence_max);
             let horizon = self.state().horizon();
             if voters.intersection(&view.covering).count() > voters.len() / 2 {
-                return Ok(held);
+                return Ok(guard);
             }
+            // Have the data nodes write snapshots that cover the horizon, and record those in the state.
             let snapshots = self.newer_snapshots(&view, horizon).await;
             self.propose_coverage(&view, snapshots, horizon).await?;
             sleep(COVER_INTERVAL).await;
@@ -138,8 +155,8 @@ impl Replica {
         Err(MemberError::InProgress)
     }
 
-    /// Ask the responding data nodes for the indexes of their snapshots. Returns those that are newer than the state
-    /// knows. Nodes that do not cover `wanted` begin a snapshot.
+    /// Ask the responding data nodes for the indexes of their snapshots. Returns the indexes that are higher than those
+    /// recorded in the state. Nodes that do not cover `wanted` begin a snapshot.
     async fn newer_snapshots(&self, view: &MembershipView, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
         let data_nodes = view.responding.difference(&view.witnesses).copied();
         let asked = data_nodes.map(|node| async move {
@@ -162,6 +179,8 @@ impl Replica {
 
     /// Returns the index of this node's newest snapshot. Begins another snapshot if the index is below `wanted`.
     pub(super) async fn cover(&self, wanted: LogIndex) -> io::Result<LogIndex> {
+        // A deliberate bug for the simulation: all applied and durable entries count as covered, even without a
+        // snapshot.
         if bugs::is_enabled(Bug::HorizonAtMatchedIndex) {
             return Ok(self.holds());
         }
@@ -175,7 +194,8 @@ impl Replica {
         Ok(covered)
     }
 
-    /// Propose an entry with these indexes of snapshots and this horizon, unless it would change nothing.
+    /// Propose an entry that records these indexes of snapshots and this horizon, unless it would change nothing. The
+    /// entry names the membership of `view`, and is refused if the membership has changed since.
     async fn propose_coverage(
         &self,
         view: &MembershipView,
@@ -189,7 +209,8 @@ impl Replica {
         self.propose_own(NodeCommand::Cover(Coverage { membership, snapshots, horizon })).await.map(drop)
     }
 
-    /// On the leader: send the horizon to the witnesses again and again. [`crate::members::retention`] says why.
+    /// On the leader: send the horizon to the witnesses again and again. The log contains the horizon too, but a
+    /// witness with a full disk cannot accept the entry that would let it free space.
     async fn announce_horizon(&self) {
         loop {
             let view = self.next_round().await;
@@ -224,7 +245,7 @@ impl Replica {
 
     /// On a witness: keep the number for [`Replica::kept_bytes`] up to date.
     async fn count_kept(&self) {
-        // The first and the last index of the previous count.
+        // The first and the last index of the previous count. While they stay the same, so does the result.
         let mut counted = None;
         loop {
             until_next(INTERVAL).await;
@@ -241,7 +262,7 @@ impl Replica {
                 self.kept_bytes.store(bytes, Relaxed);
                 counted = Some(range);
             }
-            sleep(COUNT_PARTS * began.elapsed()).await;
+            sleep(COUNT_PAUSE_FACTOR * began.elapsed()).await;
         }
     }
 }
