@@ -1,12 +1,14 @@
 //! Replaces damaged entries of the log with the copies of peers.
 //!
-//! Damage shows at two times. While the log is opened, it may find a gap, which [`supply`] fills. Later, a read may
-//! find a wrong checksum, and calls [`repair`]. In both cases the peer responds with [`serve`].
+//! Damage shows at two times. When a starting node opens its log, entries in the middle may be unreadable, and
+//! [`supply`] fetches copies for that *gap*. Later, a read may find a wrong checksum, and calls [`repair`]. In both
+//! cases the peer responds with [`serve`].
 //!
-//! A peer sends only entries that it has applied. Such an entry is committed, so there is only one entry with its
-//! index, and it may replace any damaged one. The copy is accepted only if its id is the one that is known here, or, if
-//! none is known, if it fits its neighbours. [`crate::repair::bodies`] fetches bodies alone, also those of purged
-//! entries.
+//! A peer sends only entries that it has applied. Such an entry is committed, so it may replace any damaged entry with
+//! its index. The log accepts the copy only if its id, the term and the index, is that of the damaged entry. If that id
+//! is unreadable too, the copy must fit the entries before and after it.
+//!
+//! This file fetches whole entries. [`crate::repair::bodies`] fetches bodies alone, also those of purged entries.
 
 use crate::base::blocking::{blocking, durable, io_error};
 use crate::base::published::Published;
@@ -27,13 +29,14 @@ use std::time::{Duration, Instant};
 
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(5);
-/// For how long the peers are asked again if none sends the entries. All nodes may be starting.
+/// For how long the peers are asked again if none sends the entries. The peers may be starting too.
 pub const PATIENCE: Duration = Duration::from_secs(15);
 /// How often they are asked.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// The most bytes of commands and bodies in one response. The header of a frame contains the commands.
+/// The most bytes of commands and bodies in one response. The commands travel in the header of a message, whose size is
+/// limited.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
-/// The most bytes that are fetched for one gap in the log. A larger gap means a lost disk.
+/// The most bytes that are fetched for one gap in the log. A disk with a larger gap counts as lost.
 const GAP_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(RESPONSE_BYTES_MAX <= APPEND_BYTES_MAX);
@@ -47,9 +50,10 @@ pub fn serve(log: &Log, published: &Published, range: Range<u64>) -> io::Result<
     messages::message(FETCH_ENTRIES, &entries, bodies).map_err(io_error)
 }
 
-/// Fetch the entries of this range from the peer that has most of them, before the log is open. The membership is in
-/// the log, so the caller passes the `members` that the node remembers elsewhere. This blocks, and must be called
-/// within a runtime, on a thread that may block.
+/// Fetch the entries of this range from the peer that has most of them. The result may be incomplete, or empty.
+///
+/// The log is not open yet, and it contains the membership. So the caller passes the `members` that the node remembers
+/// elsewhere. This blocks, and must be called within a runtime, on a thread that may block.
 pub fn supply<P: Into<NodeAddress> + Clone>(
     own: &Identity,
     members: &BTreeMap<NodeId, P>,
@@ -70,7 +74,8 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
                     Err(e) => why = format!("node {node}: {e}"),
                 }
             }
-            // The last entry of the range is only used for comparison, so the one before it is enough.
+            // The range ends one entry after the gap. The log wants that entry only to compare it with its own, so a
+            // copy up to the entry before it is complete.
             let is_complete = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
             if is_complete || Instant::now() >= deadline {
                 if best.is_empty() {
@@ -83,8 +88,8 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
     })
 }
 
-/// Fetch the consecutive entries of a range that one node has. They may begin late, if the node has purged the first
-/// ones.
+/// Fetch the consecutive entries of a range that one node has. They begin after the start of the range if the node has
+/// purged the first ones.
 async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u64>) -> io::Result<Vec<Entry>> {
     let mut found = Vec::<Entry>::new();
     let mut bytes = 0;
@@ -107,8 +112,8 @@ async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u6
     }
 }
 
-/// Replace a damaged entry with an intact copy. If no peer has one, they are asked again for the time `patience`. The
-/// error is the damage, with the reason why it remains.
+/// Replace a damaged entry with an intact copy. If no peer has one, the peers are asked again for the time `patience`.
+/// If that fails too, the error is `damage`, with the reason added.
 pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: Duration) -> Result<(), StorageError> {
     let deadline = Instant::now() + patience;
     loop {
@@ -131,15 +136,18 @@ async fn try_once(parts: &Parts, index: u64) -> Result<NodeId, String> {
     }
     let mut why = "there is no other node".to_string();
     for (node, address) in parts.current_peers() {
-        why = match fetch(peers, node, address, index..index + 1).await.map(|mut found| found.pop()) {
-            Ok(Some(entry)) => match replace(log, entry).await {
-                Ok(true) => return Ok(node),
-                Ok(false) => format!("node {node} has another entry there"),
-                Err(e) => return Err(e.to_string()),
-            },
-            Ok(None) => format!("node {node} does not have it"),
-            Err(e) => format!("node {node}: {e}"),
-        };
+        let copy = fetch(peers, node, address, index..index + 1).await.map(|mut found| found.pop());
+        match copy {
+            Ok(Some(entry)) => {
+                let is_replaced = replace(log, entry).await.map_err(|e| e.to_string())?;
+                if is_replaced {
+                    return Ok(node);
+                }
+                why = format!("node {node} has another entry there");
+            }
+            Ok(None) => why = format!("node {node} does not have it"),
+            Err(e) => why = format!("node {node}: {e}"),
+        }
     }
     Err(why)
 }
@@ -147,21 +155,28 @@ async fn try_once(parts: &Parts, index: u64) -> Result<NodeId, String> {
 /// Store a peer's copy of an entry. Returns `false` if it is not a copy of the entry that the log contains.
 async fn replace(log: &Log, entry: Entry) -> io::Result<bool> {
     let reader = log.clone();
+    // The entry moves to the blocking thread, and comes back if the log accepts it.
     let accepted = blocking(move || Ok(reader.accepts_entry(&entry).map_err(io_error)?.then_some(entry)));
     let Some(entry) = accepted.await? else { return Ok(false) };
     durable(|done| log.repair_entry(entry, done)).await?;
     Ok(true)
 }
 
-/// At a start, purge the entries up to `snapshot`, the last entry of the newest snapshot, if they are unusable.
+/// At a start, purge the entries up to `snapshot`, the last entry of the newest Raft snapshot, if they are unusable.
 ///
-/// These entries are kept only for peers that lag a little. They are unusable if one of them is damaged, or if the log
-/// does not contain `snapshot` itself. That happens after a crash between the install of a peer's snapshot and the
-/// purge, and the log then contains entries that were never committed. Bodies to which files refer remain, and are
-/// repaired when they are read.
+/// The node itself does not need these entries, and keeps them only for peers that lag a little. They are unusable in
+/// two cases:
+///
+/// * One of them is damaged.
+/// * The log neither contains nor has purged the entry `snapshot`. That happens if the node has crashed after it
+///   installed a peer's Raft snapshot, and before it purged its log. The log may then contain entries that were never
+///   committed.
+///
+/// The purge keeps the bodies to which files refer. A damaged one is repaired when it is read.
 pub async fn purge_bad(log: &Log, snapshot: EntryId) -> io::Result<()> {
     let is_purged = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot.index);
-    let why = if is_purged || log.entry_id(snapshot.index) == Some(snapshot) {
+    let log_fits_snapshot = is_purged || log.entry_id(snapshot.index) == Some(snapshot);
+    let why = if log_fits_snapshot {
         let reading = log.clone();
         let damage = blocking(move || Ok(first_damage(&reading, snapshot.index + 1))).await?;
         let Some(damage) = damage else { return Ok(()) };
@@ -173,15 +188,19 @@ pub async fn purge_bad(log: &Log, snapshot: EntryId) -> io::Result<()> {
     durable(|done| log.purge(snapshot, done)).await
 }
 
-/// The first damaged header or command before `end`. Other errors are reported by later readers.
+/// The damage of the first entry before `end` whose header or command is damaged. Other errors, such as a failed read,
+/// give `None`: whoever reads those entries later reports them.
 fn first_damage(log: &Log, end: u64) -> Option<StorageError> {
     let with_bodies = false;
     let mut from = 0;
     loop {
         match log.entries(from, end, RESPONSE_BYTES_MAX, with_bodies) {
-            Ok(entries) => from = entries.last()?.id.index + 1,
-            Err(damage @ StorageError::Damaged { .. }) => return Some(damage),
-            Err(_) => return None,
+            Ok(entries) => {
+                let Some(last) = entries.last() else { break None };
+                from = last.id.index + 1;
+            }
+            Err(damage @ StorageError::Damaged { .. }) => break Some(damage),
+            Err(_) => break None,
         }
     }
 }

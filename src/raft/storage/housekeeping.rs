@@ -1,22 +1,25 @@
-//! Housekeeping of one replica: snapshots, purging, reclaiming.
+//! Housekeeping of one replica: it writes Raft snapshots, purges the log, and reclaims disk space.
 //!
-//! The log only grows by itself. Twice a second, this task checks whether one of three steps is due:
+//! Without this task, the log would only grow. In this file, a snapshot is always a Raft snapshot. Twice a second, a
+//! *round* of the task checks whether one of three steps is due:
 //!
-//! 1. Write a snapshot. It is due after a number of bytes or entries, because a restart replays the entries after it. A
-//!    leader also writes one if the last one does not name it as a member. If the state is large, the nodes write their
-//!    snapshots one after the other ([`super::schedule`]).
+//! 1. Write a snapshot. It is due after a number of bytes or entries, because a restart replays the entries after it.
+//!    If the state is large, each node waits for its own *slot* of time, so that the nodes are not all slowed down at
+//!    once ([`super::schedule`]).
 //! 2. *Purge* the entries that the snapshot covers. The last ones are kept, so that a follower that was down for a
 //!    short time can catch up with entries. Purging removes only the headers, and leaves the bodies.
-//! 3. *Reclaim* the space of the bodies to which no file refers. A backup protects the bodies of the state that it
-//!    reads ([`crate::base::views`]), unless the disk is full. A witness also reclaims the bodies up to its horizon.
+//! 3. *Reclaim* the space of the bodies to which no file refers, and *compact* nearly empty segments by moving their
+//!    remaining bodies. A backup protects the bodies of the state that it reads, its [view](crate::base::views), unless
+//!    the disk is full. A witness also reclaims all bodies up to its *horizon*, the index up to which enough data nodes
+//!    have them.
 //!
 //! When writes pause, all of this happens once more. Otherwise the data that they have replaced would stay until the
-//! next writes. While the disk is nearly full, each step is due sooner.
+//! next writes. While space is *short*, which means that the disk is full or nearly full, each step is due sooner.
 //!
-//! openraft's own policies for snapshots and purges are off. A purge must never overtake apply, or openraft panics (its
-//! issue 2116). In 0.10.2 that holds: a purge waits for the snapshot that covers it (`Condition::Snapshot`), replies
-//! for purged entries are dropped first, and a triggered purge never passes the snapshot, which is never ahead of
-//! apply. The entries that are kept here increase that distance.
+//! openraft's own policies for snapshots and purges are off. If an entry were purged before it is applied, openraft
+//! would panic (its issue 2116). In 0.10.2 that cannot happen: a snapshot covers only applied entries, a triggered
+//! purge never passes the snapshot and waits for it (`Condition::Snapshot`), and the replies for purged entries are
+//! dropped first. The entries that step 2 keeps are a further margin.
 
 use super::machine::Raft;
 use super::schedule::Schedule;
@@ -42,18 +45,19 @@ const SNAPSHOT_AFTER_ENTRIES: u64 = 100_000;
 /// Replaying an entry costs about as much as writing so many inodes to a snapshot. So a large state needs more entries
 /// than [`SNAPSHOT_AFTER_ENTRIES`] before a snapshot saves time.
 const INODES_PER_ENTRY: u64 = 8;
-/// The log between two snapshots is at least so many times the space that one needs.
+/// Between two snapshots, the log grows by at least so many times the space that a snapshot needs.
 const LOG_PER_SNAPSHOT: u64 = 6;
 /// Writes have paused if the log has grown by less than `PAUSE_BYTES` within `PAUSE_TIME`.
 const PAUSE_BYTES: u64 = 1 << 20;
 const PAUSE_TIME: Duration = Duration::from_secs(10);
 /// When writes have paused, a snapshot is due after so many bytes.
 const PAUSE_SNAPSHOT_AFTER_BYTES: u64 = 16 << 20;
-/// How often the reserve is checked while entries arrive. An idle node checks it every [`INTERVAL`].
+/// How often the *reserve*, the space that the log sets aside for a full disk, is checked while entries arrive. An idle
+/// node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Space is reclaimed at least so often while entries are applied.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(120);
-/// The pause between two rounds of compaction. Each moves at most 32 MiB.
+/// The pause between two steps of compaction. Each moves at most 32 MiB.
 const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
 /// How often space is reclaimed while it is short.
 const SHORT_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,15 +84,16 @@ struct LastRounds {
     snapshot_at: Instant,
     /// Since when a snapshot has waited for this node's slot.
     due_since: Option<Instant>,
-    /// The indexes of a snapshot and of a later membership that give this node the same address. They need not be
-    /// compared again.
-    agreeing: Option<(u64, u64)>,
+    /// The last snapshot and membership that were found to give this node the same address. They need not be compared
+    /// again ([`Housekeeping::leads_with_stale_snapshot`]).
+    same_address: Option<ComparedIndexes>,
     /// The disk was full at the last check.
     is_full: bool,
     /// Space was short at the last check: the disk was full or nearly full.
     is_short: bool,
-    /// When the log had last grown by [`PAUSE_BYTES`], and the entry that was applied then.
+    /// When the log had last grown by [`PAUSE_BYTES`].
     grown_at: Instant,
+    /// The index that was applied at `grown_at`.
     grown_to: u64,
 }
 
@@ -98,18 +103,25 @@ impl LastRounds {
     }
 }
 
+/// The log indexes of a snapshot and of a later membership.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ComparedIndexes {
+    snapshot: u64,
+    membership: u64,
+}
+
 /// The last time that space was reclaimed.
 struct LastReclaim {
     at: Instant,
     /// The index of the state that told which bodies are needed.
     applied: LogIndex,
-    /// No body below this index was needed. It is 0 except on a witness.
+    /// No body below this index was needed. It is just above the horizon on a witness, and 0 on a data node.
     first_needed: LogIndex,
     took: Duration,
-    /// More can be compacted.
-    more: bool,
-    /// Backups needed some of the bodies that would have been reclaimed.
-    protected: bool,
+    /// One call moves only a limited number of bytes, and more remains to be compacted.
+    can_compact_more: bool,
+    /// Some bodies were kept only because backups read them.
+    kept_for_backups: bool,
 }
 
 /// Return freed memory to the system from time to time. glibc does that by itself only at the top of a heap, but after
@@ -133,14 +145,20 @@ impl Housekeeping {
     pub async fn run(self) {
         let at = Instant::now();
         let applied = self.parts.published.applied();
-        let reclaimed =
-            LastReclaim { at, applied, first_needed: LogIndex(0), took: Duration::ZERO, more: false, protected: false };
+        let reclaimed = LastReclaim {
+            at,
+            applied,
+            first_needed: LogIndex(0),
+            took: Duration::ZERO,
+            can_compact_more: false,
+            kept_for_backups: false,
+        };
         let mut last = LastRounds {
             purged: 0,
             reclaimed,
             snapshot_at: at,
             due_since: None,
-            agreeing: None,
+            same_address: None,
             is_full: false,
             is_short: false,
             grown_at: at,
@@ -158,8 +176,8 @@ impl Housekeeping {
     /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because
     /// reclaiming takes long, and the disk may become full meanwhile.
     ///
-    /// The check runs on this thread and opens no file, because frequent calls in the pool of blocking threads would
-    /// keep idle threads alive.
+    /// Only refilling uses the pool of blocking threads. The frequent check opens no file and runs on this thread,
+    /// because it would otherwise keep the idle threads of that pool alive.
     async fn keep_reserve(&self) {
         let mut appended = self.parts.appended.subscribe();
         loop {
@@ -169,6 +187,8 @@ impl Housekeeping {
                     tracing::error!("cannot fill the reserve of disk space: {e}");
                 }
             }
+            // Wait for a new entry, or for the interval. The sleep then keeps a busy node from checking after each
+            // entry.
             tokio::select! {
                 _ = appended.changed() => {}
                 () = until_next(INTERVAL) => {}
@@ -179,7 +199,7 @@ impl Housekeeping {
 
     /// Update what is known about disks and members, and then do the steps that are due.
     async fn round(&self, last: &mut LastRounds) {
-        self.note_shortage(last);
+        self.measure_disk(last);
         if self.parts.log.bytes_since(last.grown_to) >= PAUSE_BYTES {
             last.grown_at = Instant::now();
             last.grown_to = self.parts.published.applied().0;
@@ -187,6 +207,7 @@ impl Housekeeping {
         self.parts.disks.note_witnesses(self.parts.witnesses());
         self.note_lags();
         self.transfer_if_full().await;
+        // The view of a backup that has stopped reading would keep its bodies forever.
         self.parts.views.end_idle();
 
         let metrics = self.parts.metrics.now();
@@ -211,7 +232,7 @@ impl Housekeeping {
     }
 
     /// Measure the disk, and log when it has become full or has space again.
-    fn note_shortage(&self, last: &mut LastRounds) {
+    fn measure_disk(&self, last: &mut LastRounds) {
         let is_full = self.parts.disks.is_full();
         let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
         match (last.is_full, is_full) {
@@ -229,12 +250,12 @@ impl Housekeeping {
         last.is_short = self.parts.disks.is_nearly_full();
     }
 
-    /// Record how much each member lacks, which only a leader knows.
+    /// Record for the status how many bytes each member has to catch up. Only a leader knows that.
     fn note_lags(&self) {
         let Parts { own, log, disks, published, catching_up, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         let mut lags = progress::lacking_bytes(&metrics, log, published.applied());
-        // Members that are silent or full do not catch up.
+        // A member that is full, or too silent to report its space, is not catching up.
         lags.retain(|node, _| disks.has_space(*node));
         catching_up.note_lags(*own, &lags);
     }
@@ -248,13 +269,17 @@ impl Housekeeping {
             return;
         }
         let voters = Voters::of(&metrics.membership_config);
-        let should_transfer = disks.decide(&voters, 0) == Decision::Transfer;
+        let bytes_in_flight = 0;
+        let should_transfer = disks.decide(&voters, bytes_in_flight) == Decision::Transfer;
+        // An attempt to transfer lasts for a limited time. If no node takes over within it, the next attempt has to
+        // wait.
         let may_still_succeed = if should_transfer { disks.begin_transfer() } else { false };
-        // A proposal may also have begun the transfer.
+        // A proposal that has found the disk full may also have begun an attempt.
         if (may_still_succeed || disks.is_transferring())
             && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node))
         {
             tracing::warn!("the disk of this leader is full: transferring leadership to node {successor}");
+            // The leases that this leader has given must end before another node leads.
             leases.end_promises().await;
             let _ = self.raft.trigger().transfer_leader(successor).await;
         }
@@ -278,19 +303,21 @@ impl Housekeeping {
         schedule.may_begin(state.cluster_time(), waited)
     }
 
-    /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be space
-    /// for them, and they must not be most of what is written. `log_bytes` were written since the last one.
+    /// While space is short, snapshots are due sooner, because only the bodies of purged entries can be reclaimed. But
+    /// a snapshot must fit on the disk, and snapshots must not be most of what is written. The log has grown by
+    /// `log_bytes` since the last snapshot.
     fn snapshot_is_due_while_short(&self, log_bytes: u64, last: &LastRounds) -> bool {
-        let (free, needed) = self.parts.log.space_for_snapshot();
-        let enough_bytes = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
+        let (free_bytes, snapshot_bytes) = self.parts.log.space_for_snapshot();
+        let enough_bytes = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * snapshot_bytes).min(self.tuning.snapshot_after_bytes);
+        // The log of a full node hardly grows, so there a snapshot is also due after some time.
         let is_overdue = last.is_full && log_bytes > 0 && last.snapshot_at.elapsed() >= FULL_RAFT_SNAPSHOT_INTERVAL;
-        (log_bytes >= enough_bytes || is_overdue) && free >= needed
+        (log_bytes >= enough_bytes || is_overdue) && free_bytes >= snapshot_bytes
     }
 
     /// Whether so many bytes of log since the last snapshot justify a new one.
     fn is_worth_a_snapshot(&self, log_bytes: u64, last: &LastRounds) -> bool {
-        let is_long_for_pause = log_bytes >= PAUSE_SNAPSHOT_AFTER_BYTES && last.have_writes_paused();
-        if log_bytes < self.tuning.snapshot_after_bytes && !is_long_for_pause {
+        let is_due_in_pause = log_bytes >= PAUSE_SNAPSHOT_AFTER_BYTES && last.have_writes_paused();
+        if log_bytes < self.tuning.snapshot_after_bytes && !is_due_in_pause {
             return false;
         }
         let (_, snapshot_bytes) = self.parts.log.space_for_snapshot();
@@ -299,26 +326,28 @@ impl Housekeeping {
 
     /// Whether this node leads, its snapshot lacks its current address, and there is space for a new snapshot.
     ///
-    /// The receiver of a snapshot fetches the bodies from the members that the snapshot names. All of them may have
-    /// left, so a leader needs a snapshot that names itself.
+    /// A node that receives the leader's snapshot fetches the bodies from the members that the snapshot names. All of
+    /// those may have left the cluster since. So a leader needs a snapshot that names the leader itself, at its current
+    /// address.
     fn leads_with_stale_snapshot(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let Parts { own, log, published, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         let membership_index = metrics.membership_config.log_id().map_or(0, |id| id.index);
         let has_changed_since_snapshot = (snapshot + 1..=published.applied().0).contains(&membership_index);
-        let is_known_to_agree = last.agreeing == Some((snapshot, membership_index));
+        let indexes = ComparedIndexes { snapshot, membership: membership_index };
+        let is_known_to_agree = last.same_address == Some(indexes);
         if !metrics.state.is_leader() || !has_changed_since_snapshot || is_known_to_agree {
             return false;
         }
 
-        let (stored, (free, needed)) = compute(|| (newest(log), log.space_for_snapshot()));
+        let (stored, (free_bytes, snapshot_bytes)) = compute(|| (newest(log), log.space_for_snapshot()));
         let Ok(Some(stored)) = stored else { return false };
         let Ok(meta) = stored.snapshot_meta() else { return false };
         let address_in_snapshot = meta.last_membership.get_node(own).map(|member| &member.address);
         let address_now = metrics.membership_config.get_node(own).map(|member| &member.address);
         let agrees = address_in_snapshot == address_now;
-        last.agreeing = agrees.then_some((snapshot, membership_index));
-        !agrees && free >= needed
+        last.same_address = agrees.then_some(indexes);
+        !agrees && free_bytes >= snapshot_bytes
     }
 
     fn schedule(&self, state: &State) -> Schedule {
@@ -336,14 +365,15 @@ impl Housekeeping {
         }
     }
 
-    /// The last entry that may be purged. Some entries before the snapshot and the last applied one are kept: fewer if
-    /// they are large, and only a few while space is short.
+    /// The last entry that may be purged. The entries just before the snapshot are kept for followers that lag: between
+    /// `keep_entries_min` and `keep_entries` of them, depending on their size. While space is short, only a few are
+    /// kept.
     fn purge_point(&self, snapshot: u64, is_short: bool) -> u64 {
         let end = snapshot.min(self.parts.published.applied().0);
         if is_short {
             return end.saturating_sub(SHORT_KEEP_ENTRIES.min(self.tuning.keep_entries_min));
         }
-        // A binary search between the two limits, for the first index with few enough bytes after it.
+        // A binary search between the two limits, for the first index after which the log has at most `keep_bytes`.
         let mut low = end.saturating_sub(self.tuning.keep_entries);
         let mut high = end.saturating_sub(self.tuning.keep_entries_min);
         while low < high {
@@ -360,12 +390,13 @@ impl Housekeeping {
         let is_new_pause = last.have_writes_paused() && reclaimed.at < last.grown_at + PAUSE_TIME;
         let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
 
-        // Reclaiming looks at all bodies, so each interval grows with the time that this took.
+        // The more pressing the reason, the shorter the interval since the last time. Reclaiming looks at all bodies,
+        // so each interval also grows with the time that this took.
         let interval = if last.is_short {
             SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took)
         } else if has_new_horizon {
             reclaimed.took
-        } else if reclaimed.more {
+        } else if reclaimed.can_compact_more {
             COMPACT_INTERVAL.max(2 * reclaimed.took)
         } else if is_new_pause {
             10 * reclaimed.took
@@ -374,19 +405,20 @@ impl Housekeeping {
         };
 
         let has_changed = self.parts.published.applied() > reclaimed.applied;
-        let has_work_left = reclaimed.more || reclaimed.protected;
+        let has_work_left = reclaimed.can_compact_more || reclaimed.kept_for_backups;
         let has_new_work = is_new_pause || has_new_horizon || has_changed;
         (has_work_left || has_new_work) && reclaimed.at.elapsed() >= interval
     }
 
-    /// Reclaim the space of bodies without references. Not while a snapshot is being installed: the published state
-    /// does not refer to its bodies yet.
+    /// Reclaim the space of the bodies to which no file refers.
     async fn reclaim(&self, last: &mut LastRounds) {
+        // The install of a peer's snapshot holds this lock. The bodies that it fetches look unused until it has
+        // published its state, so this round reclaims nothing.
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
         let log = self.parts.log.clone();
         let state = self.parts.published.state();
-        // The views are read after the state. A view that begins later then needs no old body that `state` does not
-        // need.
+        // The list of views is taken after `state`. A view that is missing from the list is then at least as new as
+        // `state`, so it needs no old body that `state` does not need.
         let views = self.parts.views.states();
         let at = Instant::now();
         let applied = state.applied();
@@ -394,7 +426,7 @@ impl Housekeeping {
         let compaction = if last.have_writes_paused() { Compaction::Thorough } else { Compaction::Cheap };
 
         let reclaimed = blocking(move || {
-            let protected = Cell::new(false);
+            let kept_for_backups = Cell::new(false);
             let is_live = |index| {
                 let index = LogIndex(index);
                 if index >= first_needed && state.refers_to(index) {
@@ -402,23 +434,24 @@ impl Housekeeping {
                 }
                 let is_in_view = views.iter().any(|view| view.refers_to(index));
                 if is_in_view {
-                    protected.set(true);
+                    kept_for_backups.set(true);
                 }
                 is_in_view
             };
-            let result = log.reclaim_with(&is_live, compaction).map_err(io_error);
+            let can_compact_more = log.reclaim_with(&is_live, compaction).map_err(io_error);
             drop(space);
-            Ok((result?, protected.get()))
+            Ok((can_compact_more?, kept_for_backups.get()))
         });
-        let (more, protected) = reclaimed.await.unwrap_or_else(|e| {
+        let (can_compact_more, kept_for_backups) = reclaimed.await.unwrap_or_else(|e| {
             tracing::error!("cannot reclaim space: {e}");
-            (last.reclaimed.more, last.reclaimed.protected)
+            (last.reclaimed.can_compact_more, last.reclaimed.kept_for_backups)
         });
 
-        if last.is_full && protected {
+        if last.is_full && kept_for_backups {
             tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
             self.parts.views.end_all();
         }
-        last.reclaimed = LastReclaim { at, applied, first_needed, took: at.elapsed(), more, protected };
+        last.reclaimed =
+            LastReclaim { at, applied, first_needed, took: at.elapsed(), can_compact_more, kept_for_backups };
     }
 }

@@ -38,8 +38,10 @@ type Batch = VecDeque<EntryResponder<Types>>;
 
 /// The most entries that are applied between two publications.
 const BATCH_ENTRIES_MAX: usize = 256;
-/// How long cheap entries are applied while other tasks wait.
+/// How long entries may be applied on the thread of the other tasks, which wait meanwhile.
 const INLINE_TIME: Duration = Duration::from_millis(5);
+/// No session has this id.
+const NO_SESSION: SessionId = SessionId(0);
 
 /// Owns the state to which entries are applied. Queries read the published copies of it.
 pub struct Machine {
@@ -50,7 +52,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Begin with the published state, which was loaded from this snapshot.
+    /// Begin with the published state, which was loaded from this Raft snapshot.
     pub fn new(parts: Arc<Parts>, loaded: SnapshotMeta) -> Machine {
         let state = State::clone(&parts.published.state());
         let machine = Machine { state, meta: loaded, parts };
@@ -58,8 +60,8 @@ impl Machine {
         machine
     }
 
-    /// Record the last stamp of a state that comes from a snapshot. The snapshot does not say which entry had that
-    /// stamp, only that the entry is not after the snapshot's last one.
+    /// Publish the last stamp of a state that comes from a Raft snapshot. The snapshot does not say which entry had
+    /// that stamp. So the stamp gets the index 0, which means unknown, and the term of the snapshot's last entry.
     fn note_loaded_stamp(&self) {
         if let Some(last) = &self.meta.last_log_id {
             let term = last.leader_id.term;
@@ -75,7 +77,7 @@ impl Machine {
             EntryPayload::Normal(proposal) => {
                 let Stamped { cluster, wall, request } = &*proposal.stamped;
                 let stamp = Stamp { index, cluster: *cluster, wall: *wall };
-                // This command may delete a snapshot of the tree, whose memory must not be freed on this thread.
+                // This command may delete a snapshot of the tree. Freeing its memory takes too long for this thread.
                 if matches!(request.command, Command::Snapshot(_)) {
                     tokio::spawn(free_later(self.state.clone()));
                 }
@@ -108,8 +110,8 @@ impl Machine {
 
     /// Apply and publish the entries of the batch up to the index `upto`, and reply.
     ///
-    /// [`compute`] lets another thread take over the other tasks meanwhile, but that costs more than most entries. So
-    /// it is used only from the first entry that may take long, or after [`INLINE_TIME`].
+    /// Applying blocks the other tasks of this thread. [`compute`] moves those tasks to another thread, but that costs
+    /// more than most entries do. So it is used only from the first entry that may take long, or after [`INLINE_TIME`].
     fn apply_up_to(&mut self, batch: &mut Batch, upto: u64) -> io::Result<()> {
         let inline_until = Instant::now() + INLINE_TIME;
         let is_due = |entry: &Entry| entry.log_id.index <= upto;
@@ -129,13 +131,15 @@ impl Machine {
         let mut events = Vec::new();
         while let Some((entry, responder)) = batch.pop_front_if(|(entry, _)| goes_on(self, entry)) {
             let applied = self.apply_entry(&entry);
-            // The cluster may have been upgraded while this node was down.
+            // The entry may have raised the format beyond this build's, if the cluster was upgraded while this node was
+            // down.
             if self.state.format() > FORMAT {
                 return Err(io::Error::other(format!(
                     "the cluster uses format {} of the state, and this build reads up to {FORMAT}: upgrade this node",
                     self.state.format()
                 )));
             }
+            // The hashes are for comparisons with other replicas. Events are the changes that `keelfs watch` reports.
             hashes.push((self.state.applied(), self.state.hash()));
             events.extend(self.state.take_events().into_iter().map(|event| (raised_by(&entry), event)));
             if let Some(responder) = responder {
@@ -146,6 +150,7 @@ impl Machine {
         if !hashes.is_empty() {
             self.parts.published.publish(&self.state, &hashes);
             self.parts.published.history.add(events, self.state.applied());
+            // Tell the leases that there is a new state.
             self.parts.leases.apply();
         }
         for (responder, applied) in replies {
@@ -154,16 +159,17 @@ impl Machine {
         Ok(())
     }
 
-    /// The state, with the metadata that a snapshot of it has. `None`: no entry is applied.
+    /// The state, with the metadata that a Raft snapshot of it has. `None`: no entry is applied.
     pub fn current(&mut self) -> Option<(StoredMeta, State)> {
         Some((StoredMeta::new(&self.meta)?, self.state.clone()))
     }
 
-    /// Before an install, record durably that all applied entries are committed.
+    /// Before a peer's Raft snapshot is installed, record durably that all applied entries are committed.
     ///
-    /// The peer's state refers to bodies of entries that are applied here. But the log will remove the entries that may
-    /// contradict that state, and after a power failure it might not know that these ones were committed.
-    async fn note_applied(&self) -> io::Result<()> {
+    /// The install removes the entries that may contradict the peer's state, with their bodies. The applied entries
+    /// must not be among them, because that state refers to their bodies. But after a power failure, the log might no
+    /// longer know that they are committed.
+    async fn save_applied_as_committed(&self) -> io::Result<()> {
         let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
         if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
             self.parts.log.save_committed(Some(last));
@@ -172,8 +178,8 @@ impl Machine {
         durable(|done| self.parts.log.append(Vec::new(), done)).await
     }
 
-    /// Make a peer's snapshot, which is staged on disk, the newest one, and purge the entries that it covers. Returns
-    /// its state, and the lock that keeps its bodies from being reclaimed.
+    /// Make a peer's Raft snapshot the newest one, by renaming its temporary file, and purge the entries that it
+    /// covers. Returns its state, and the lock that keeps its bodies from being freed.
     async fn place_received(
         &self,
         meta: &SnapshotMeta,
@@ -183,7 +189,7 @@ impl Machine {
         if meta.last_log_id.map(entry_id) != Some(staged.last()) {
             return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
         }
-        self.note_applied().await?;
+        self.save_applied_as_committed().await?;
 
         let log = self.parts.log.clone();
         let first = self.parts.retention.first_needed(&state);
@@ -217,6 +223,8 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             let mut batch = batch.into_iter().collect::<io::Result<Batch>>()?;
             while let (Some((first, _)), Some((last, _))) = (batch.front(), batch.back()) {
+                // Wait until all holders of leases have heard at least the first entry. `upto` is the last that they
+                // have.
                 let upto = self.parts.leases.wait_announced(first.log_id.index, last.log_id.index).await;
                 self.apply_up_to(&mut batch, upto)?;
             }
@@ -229,15 +237,15 @@ impl RaftStateMachine<Types> for Machine {
         Builder { meta, state: self.state.clone(), parts: self.parts.clone() }
     }
 
-    /// Replace the state with that of a snapshot.
+    /// Replace the state with that of a Raft snapshot.
     ///
-    /// By now openraft has removed the entries that contradict the snapshot, and the bodies are durable. One rename
-    /// makes the file the newest snapshot, and only then does the state change. So a crash leaves either the old or the
-    /// new state.
+    /// By now openraft has removed the entries that contradict the Raft snapshot, and the bodies are durable. One
+    /// rename makes the file the newest snapshot, and only then does the state change. So a crash leaves either the old
+    /// or the new state.
     ///
-    /// In between, the log purges the entries that the snapshot covers. openraft would purge them later, and some of
-    /// them may never have been committed: a reader of the new state would use their bodies instead of the committed
-    /// ones.
+    /// Between the rename and the change of the state, the log purges the entries that the Raft snapshot covers.
+    /// openraft would purge them only later. Some of them may never have been committed, and until the purge, a reader
+    /// of the new state would get their bodies instead of the committed ones.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let (state, space) = match data {
             SnapshotData::OnDisk(source) => {
@@ -259,7 +267,7 @@ impl RaftStateMachine<Types> for Machine {
         self.state = state;
         self.meta = meta.clone();
         self.note_loaded_stamp();
-        // Only now the published state refers to the new bodies. Until here, nothing may be reclaimed.
+        // Only now does the published state refer to the new bodies, so other tasks may free unused bodies again.
         drop(space);
         tracing::info!("installed a snapshot: applied {before} before, {} now", self.state.applied().0);
         Ok(())
@@ -268,7 +276,8 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<SnapshotData>>> {
         let log = self.parts.log.clone();
         match blocking(move || snapshot::newest(&log)).await {
-            // If there is no space for a new snapshot, the next call finds the damage again.
+            // Replace a damaged Raft snapshot with one of the state in memory. If that does not fit on the disk, the
+            // next call finds the damage again.
             Err(damage) if is_damage(&damage) => {
                 tracing::warn!("replacing the newest snapshot: {damage}");
                 self.get_snapshot_builder().await.build_snapshot().await.map(Some)
@@ -294,15 +303,18 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session whose kernel raises the events of this entry itself, or session 0 if there is none. A compare-and-swap
-/// has none, because the kernel sees only that an attribute was set, and not what that has changed.
+/// The session that need not be told of this entry's events, or [`NO_SESSION`].
+///
+/// When a program changes a file through a mount, the kernel itself notifies the watchers on that mount. A
+/// compare-and-swap is an exception: the kernel sees only that an attribute was set, and not what that has changed.
 fn raised_by(entry: &Entry) -> SessionId {
-    let EntryPayload::Normal(proposal) = &entry.payload else { return SessionId(0) };
+    let EntryPayload::Normal(proposal) = &entry.payload else { return NO_SESSION };
     let Request { command, session, .. } = &proposal.stamped.request;
-    if command.delivery().is_swap { SessionId(0) } else { *session }
+    if command.delivery().is_swap { NO_SESSION } else { *session }
 }
 
-/// Describe the newest snapshot of this log to openraft. `newest` is its metadata, or `None` if there is no snapshot.
+/// Describe the newest Raft snapshot of this log to openraft. `newest` is its metadata, or `None` if there is no
+/// snapshot.
 fn on_disk(log: &Log, newest: Option<&StoredMeta>) -> io::Result<Snapshot<SnapshotData>> {
     let meta = newest.map(StoredMeta::snapshot_meta).transpose().map_err(io_error)?.unwrap_or_default();
     Ok(Snapshot { meta, snapshot: SnapshotData::OnDisk(log.clone()) })
@@ -312,8 +324,9 @@ fn is_damage(error: &io::Error) -> bool {
     matches!(storage_error(error), Some(StorageError::Damaged { .. }))
 }
 
-/// Writes a snapshot of a state, while apply continues.
+/// Writes a Raft snapshot of a state, while apply continues.
 pub struct Builder {
+    /// `None`: no entry is applied, so there is nothing to write.
     meta: Option<StoredMeta>,
     state: State,
     parts: Arc<Parts>,
@@ -325,7 +338,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot<SnapshotData>> {
         let Parts { log, failure, .. } = &*self.parts;
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
-        // openraft may apply an entry before it is durable here, and the snapshot refers to its body.
+        // openraft may apply an entry before it is durable here. The Raft snapshot will refer to the entry's body, so
+        // sync the log first, with an empty append.
         durable(|done| log.append(Vec::new(), done)).await?;
 
         let written = {
@@ -335,7 +349,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
             in_background(move || snapshot::write(&log, &meta, &state)).await
         };
         match written {
-            // The former snapshot remains, and so do the entries after it. A later try may find space.
+            // An error would end the node. So openraft gets the former Raft snapshot, which remains with the entries
+            // after it, or none if that one is damaged. A later try may find space.
             Err(e) if is_full(&e) => {
                 tracing::warn!("no space for a snapshot: {e}");
                 match snapshot::newest(log) {

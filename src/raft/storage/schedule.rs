@@ -1,16 +1,17 @@
-//! Staggered snapshots, so that the nodes are not all slowed down at once.
+//! Staggered Raft snapshots, so that the nodes are not all slowed down at once.
 //!
 //! All nodes have the same log, so a snapshot is due on all of them at the same entry. To write a large one, each node
 //! waits for its *slot* of time, which is as long as a snapshot takes on a busy machine. For example, with five members
-//! and a million inodes, each follower has 20 s in every 100 s. The leader goes last. Slots follow from cluster time,
-//! which is the same on all nodes, so they need no messages.
+//! and a million inodes, each follower has 20 s in every 100 s. Slots follow from cluster time, which is the same on
+//! all nodes, so they need no messages. The leader does not use its slot, but waits until all followers have had
+//! theirs.
 //!
-//! Cost: a restart may have to replay the entries of one round of slots more.
+//! Cost: a snapshot is delayed by up to one round of slots, so a restart may have more entries to replay.
 
 use keelfs_fs::ClusterTime;
 use std::time::Duration;
 
-/// A slot lasts one second for each so many inodes. A smaller state is written at once.
+/// A slot lasts one second for each so many inodes. With fewer inodes, the slots have no length, and no node waits.
 const INODES_PER_SECOND: u64 = 50_000;
 
 /// What decides when it is this node's slot.
@@ -28,14 +29,15 @@ impl Schedule {
     /// Whether to begin a snapshot at the cluster time `now`. It has been due for `waited`, by the monotonic clock.
     pub fn may_begin(self, now: ClusterTime, waited: Duration) -> bool {
         let slot = Duration::from_secs(self.inodes / INODES_PER_SECOND);
-        // After a whole round, all others have had their slot. So the leader begins then, and so does a follower that
-        // has missed its slot because cluster time stands still.
-        let round = slot * (self.members + 1) as u32;
-        waited >= round || (!self.leads && self.is_ours(now, slot))
+        // After one slot for each member and one more, all followers have had a whole slot. So the leader begins then,
+        // and so does a follower that has missed its slot because cluster time stands still.
+        let longest_wait = slot * (self.members + 1) as u32;
+        waited >= longest_wait || (!self.leads && self.is_own_slot(now, slot))
     }
 
-    /// Whether `now` is in the first half of this node's slot. A snapshot that begins later would end in the next slot.
-    fn is_ours(self, ClusterTime(now): ClusterTime, slot: Duration) -> bool {
+    /// Whether `now` is in the first half of this node's slot. A snapshot that begins later would mostly run in the
+    /// next node's slot. `slot` must not be zero.
+    fn is_own_slot(self, ClusterTime(now): ClusterTime, slot: Duration) -> bool {
         let slot_ns = slot.as_nanos() as u64;
         let current_rank = now / slot_ns % self.members;
         let is_first_half = now % slot_ns < slot_ns / 2;

@@ -1,4 +1,4 @@
-//! Raft snapshots: the whole state at one log index, in one file.
+//! Raft snapshots: the whole state at one log index, in one file. Snapshots of the tree do not occur in this file.
 //!
 //! The state is exported as a sequence of *items* of bounded size, and an [`Importer`] builds it from them again. So
 //! neither the file nor a transfer to another node needs the whole encoded state in memory.
@@ -25,23 +25,26 @@ const MESSAGE_BYTES: usize = 1 << 20;
 pub enum SnapshotData {
     /// The newest snapshot in the directory of this log.
     OnDisk(Log),
-    /// A snapshot of another node that is not installed yet.
+    /// A snapshot that was received from another node, and is not installed yet.
     Received(Box<Received>),
 }
 
 /// A peer's snapshot that is ready to be installed.
 pub struct Received {
     pub state: State,
-    /// This node has every body that it needs for `state`, except for these, to which no file refers in a later state.
+    /// The indexes of the bodies that this node may lack although `state` refers to them, mostly because their files
+    /// are deleted in a later state. The node has all other bodies that it needs.
     pub dead: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
-    /// Prevents reclaiming: only `state` refers to the new bodies.
+    /// The lock that a task needs to free unused bodies. The fetched bodies look unused until `state` is published.
     pub space: OwnedMutexGuard<()>,
 }
 
-/// Check that this node has every body from `first` on to which the state refers, except for the `dead` ones. An
-/// install checks this a second time after openraft has removed the entries that contradict the state.
+/// Check that this node has every body from the index `first` on to which the state refers, except for the `dead` ones.
+///
+/// An install checks this after it has fetched the bodies. It checks again after openraft has removed the entries that
+/// contradict the state, because their bodies are removed with them.
 pub fn check_bodies(log: &Log, state: &State, first: LogIndex, dead: &BTreeSet<u64>) -> io::Result<()> {
     match state.live_bodies(first).find(|index| !dead.contains(&index.0) && !log.has_body(index.0)) {
         None => Ok(()),
@@ -56,7 +59,7 @@ pub fn write(log: &Log, meta: &StoredMeta, state: &State) -> io::Result<()> {
     log.write_snapshot(meta.last, encoded, &mut items).map_err(io_error)
 }
 
-/// Write a state of another node into a file with a temporary name.
+/// Write a state of another node into a file with a temporary name. The install later renames that file.
 pub fn stage(log: &Log, meta: &StoredMeta, state: &State) -> io::Result<StagedSnapshot> {
     let encoded = payload::encode_formatted("snapshot meta", meta).map_err(io_error)?;
     let mut items = state.export().map(|item| encode(&item));
@@ -71,15 +74,17 @@ pub fn encode(item: &Item) -> Result<Bytes, StorageError> {
     })
 }
 
-/// The metadata of the newest snapshot. Usually it is in memory ([`Log::newest_snapshot`]).
+/// The metadata of the newest snapshot. Usually it is in memory ([`Log::newest_snapshot`]). Fails if the snapshot does
+/// not cover all purged entries, which means that a newer file is missing.
 pub fn newest(log: &Log) -> io::Result<Option<StoredMeta>> {
+    // The purge point is read first. Otherwise a new snapshot and a purge in between would look like a missing file.
     let purged = log.state().last_purged;
     let newest = log.newest_snapshot().map_err(io_error)?;
     log.check_coverage(purged, newest.as_ref().map(|id| id.last)).map_err(io_error)?;
     newest.map(|id| meta_of(&id)).transpose()
 }
 
-/// Verify the newest snapshot, and return a reader of its items.
+/// Verify the newest snapshot, and return its metadata and a reader of its items. Fails like [`newest`].
 pub fn open(log: &Log) -> io::Result<Option<(StoredMeta, SnapshotReader)>> {
     let purged = log.state().last_purged;
     let reader = log.open_snapshot().map_err(io_error)?;
@@ -109,7 +114,7 @@ pub fn load(log: &Log) -> io::Result<Option<(StoredMeta, State)>> {
     Ok(Some((meta, state)))
 }
 
-/// Load the newest snapshot of `source`. If `log` is another log, write the snapshot there too.
+/// Load the state of the newest snapshot of `source`. Unless `log` has that snapshot already, write it there too.
 pub fn adopt(source: &Log, log: &Log) -> io::Result<State> {
     let (meta, state) = load(source)?.ok_or_else(|| io::Error::other("the snapshot is gone"))?;
     if newest(log)?.is_none_or(|own| own.last != meta.last) {
@@ -123,20 +128,23 @@ fn add(importer: &mut Importer, item: &Bytes) -> io::Result<()> {
     importer.add(item).map_err(io_error)
 }
 
-/// The next items as the body of one message. Empty: there are no more.
+/// Take the next items, and pack them into the bytes of one message. The result is empty if there are no more items.
 pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, StorageError>>>) -> io::Result<Bytes> {
     let mut body = BytesMut::new();
     while body.len() < MESSAGE_BYTES
         && let Some(item) = items.peek()
     {
-        // An item that does not fit stays for the next message. An error is taken, and returned.
         if let Ok(item) = item {
             let was_added = push_item(&mut body, item);
             if !was_added {
+                // The item does not fit, and stays in `items` for the next message.
                 break;
             }
         }
-        items.next().transpose().map_err(io_error)?;
+        // Take the item that was only peeked at. If it is an error, return that.
+        if let Some(Err(error)) = items.next() {
+            return Err(io_error(error));
+        }
     }
     match items.peek() {
         Some(Ok(item)) if body.is_empty() => {

@@ -4,19 +4,20 @@
 //! served from the [`Tail`] in memory if possible, and otherwise from the disk, where damaged entries are repaired on
 //! the way.
 //!
-//! Bodies are large, and only replication needs them. So it matters which reader openraft 0.10.2 uses for what (read in
-//! its source; check again with each new version):
+//! Bodies are large, and only replication needs them. openraft does not say what a read is for, but version 0.10.2 uses
+//! another method for each purpose. This table comes from its source, and must be checked with each new version:
 //!
 //! | method | caller | bodies |
 //! |---|---|---|
 //! | `limited_get_log_entries` | only replication (`replication/stream_state.rs`) | yes |
 //! | `entries_stream` | only apply (`core/sm/worker/reader.rs`) | no |
 //! | `try_get_log_entries` | only the start: replay in steps of 64, the last memberships, log ids (`storage/helper.rs`) | no |
-//! | `leader_bounded_stream` | none | default |
+//! | `leader_bounded_stream` | none, so it is not implemented here | |
 //!
 //! Order: the log has one writer, so votes, appends, truncations and purges become durable in the order of these calls.
-//! Votes and truncations are durable before their call returns. Purges are not awaited: if a crash undoes one, the log
-//! contains entries that a snapshot covers, which does no harm, and openraft's core would stand still while it waits.
+//! Votes and truncations are durable before their call returns. Purges are not awaited, because openraft would do
+//! nothing else meanwhile. If a crash undoes a purge, the log only keeps entries that a Raft snapshot covers, which
+//! does no harm.
 
 use super::entries;
 use super::tail::{Tail, weight};
@@ -41,11 +42,13 @@ use std::time::Instant;
 
 /// The most entries in one AppendEntries request.
 const APPEND_ENTRIES_MAX: u64 = 1024;
-/// The most bytes of commands in one AppendEntries request. The header of a frame contains them.
+/// The most bytes of commands in one AppendEntries request. They travel in the header of a message, whose size is
+/// limited.
 const APPEND_COMMAND_BYTES_MAX: usize = 2 << 20;
 /// The most bytes of commands that are read at once for apply. Bodies are not read.
 const APPLY_BYTES: usize = 1 << 20;
 
+// The header must hold those commands, one command of the largest size, and 64 bytes for each entry.
 const _: () = assert!(
     APPEND_COMMAND_BYTES_MAX + keelfs_base::limits::COMMAND_BYTES_MAX + (APPEND_ENTRIES_MAX as usize) * 64
         < keelfs_base::limits::FRAME_HEADER_BYTES_MAX
@@ -71,7 +74,7 @@ impl Store {
     }
 
     /// The part of a range that the log contains.
-    fn held(&self, range: impl RangeBounds<u64>) -> Range<u64> {
+    fn part_in_log(&self, range: impl RangeBounds<u64>) -> Range<u64> {
         let state = self.parts.log.state();
         let first = state.last_purged.map_or(0, |id| id.index + 1);
         let end = state.last.map_or(first, |id| id.index + 1);
@@ -94,7 +97,7 @@ impl Store {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        let entries = self.read_held(range, bytes_max, bodies).await?;
+        let entries = self.read_available(range, bytes_max, bodies).await?;
         match entries.first() {
             Some(first) if first.log_id.index == start => Ok(entries),
             _ => Err(io::Error::other(format!("entry {start} of {start}..{end} is missing from the log"))),
@@ -102,7 +105,7 @@ impl Store {
     }
 
     /// Like [`Store::read`], but it is no error if the first entries of the range are missing.
-    async fn read_held(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<Entry>> {
+    async fn read_available(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<Entry>> {
         let Range { start, end } = range;
         if let Some(entries) = self.tail.lock().get(start, end, bytes_max) {
             return Ok(entries);
@@ -111,7 +114,8 @@ impl Store {
         stored.into_iter().map(payload::from_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)
     }
 
-    /// Read the log. Damaged entries are repaired, each at most once.
+    /// Read entries from the disk. If one is damaged, replace it with a peer's copy, and read again. If the same entry
+    /// is damaged a second time, the read fails.
     async fn read_repaired(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<log::Entry>> {
         let Range { start, end } = range;
         let with_bodies = bodies == Bodies::Read;
@@ -130,7 +134,8 @@ impl Store {
         }
     }
 
-    /// A range in pieces of bounded size, each read when it is needed. A missing entry is an error.
+    /// The entries of a range without their bodies, in pieces of bounded size. Each piece is read when it is needed. A
+    /// missing entry is an error.
     fn pieces(&self, range: Range<u64>) -> impl Stream<Item = io::Result<Vec<Entry>>> + Send + use<> {
         stream::try_unfold((self.clone(), range), async |(store, range)| {
             if range.is_empty() {
@@ -148,11 +153,12 @@ impl RaftLogReader<Types> for Store {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let range = self.held(range);
+        let range = self.part_in_log(range);
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        let mut entries = self.read_held(range.clone(), APPLY_BYTES, Bodies::Skip).await?;
+        // It is no error here if the first entries of the range are missing. After them, none may be missing.
+        let mut entries = self.read_available(range.clone(), APPLY_BYTES, Bodies::Skip).await?;
         let next = entries.last().map_or(range.end, |last| last.log_id.index + 1);
         entries.extend(self.pieces(next..range.end).try_concat().await?);
         Ok(entries)
@@ -161,6 +167,7 @@ impl RaftLogReader<Types> for Store {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let Some(bytes) = self.parts.log.vote() else { return Ok(None) };
         let mut vote = Vote::from(payload::decode_vote(&bytes).map_err(io_error)?);
+        // A deliberate bug for the simulation: the node forgets that it follows a leader, and so votes too early.
         if bugs::is_enabled(Bug::VoteAfterRestart) {
             vote.committed = false;
         }
@@ -168,7 +175,7 @@ impl RaftLogReader<Types> for Store {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let end = self.held(start..end).end.min(start.saturating_add(APPEND_ENTRIES_MAX));
+        let end = self.part_in_log(start..end).end.min(start.saturating_add(APPEND_ENTRIES_MAX));
         let mut entries = self.read(start..end, APPEND_BYTES_MAX, Bodies::Read).await?;
         entries.truncate(sendable(&entries));
         Ok(entries)
@@ -179,19 +186,20 @@ impl RaftLogReader<Types> for Store {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let held = self.held(range.clone());
-        // The start is not cut to what the log holds, because openraft never applies entries that it may have purged.
+        let in_log = self.part_in_log(range.clone());
+        // Only the end is cut to what the log contains. openraft never applies purged entries, so if the first ones are
+        // missing, the read must fail.
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
-            _ => held.start,
+            _ => in_log.start,
         };
-        let pieces = self.pieces(from..held.end);
+        let pieces = self.pieces(from..in_log.end);
         pieces.map_ok(|piece| stream::iter(piece).map(without_body).map(Ok)).try_flatten().boxed()
     }
 }
 
-/// Drop the body of an entry that is to be applied. openraft reads up to 1,024 entries ahead of apply, which would keep
-/// their bodies in memory.
+/// Drop the body of an entry that is to be applied, and keep only its length. Entries from the [`Tail`] come with their
+/// bodies, and openraft reads up to 1,024 entries ahead of apply, which would keep all those bodies in memory.
 fn without_body(mut entry: Entry) -> Entry {
     if let EntryPayload::Normal(proposal) = &mut entry.payload {
         proposal.body = log::Body::Absent(body_length(&proposal.body));
@@ -233,8 +241,9 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // Every election begins with the candidate's vote for itself, and openraft's core does nothing else until this
-        // call returns. So this is where a campaign waits until no other leader can be trusted.
+        // A campaign must wait as long as another leader may be trusted. This is the place for that wait: every
+        // campaign begins with the candidate's vote for itself, and openraft does nothing else until this call returns.
+        // A vote is `committed` once its candidate has won.
         let is_campaign = !vote.committed && vote.leader_id.node_id == self.parts.own;
         if is_campaign {
             self.parts.leases.trust.wait_for_own_vote().await;
@@ -242,6 +251,7 @@ impl RaftLogStorage<Types> for Store {
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
         let began = Instant::now();
         durable(|done| self.parts.log.save_vote(bytes, done)).await?;
+        // On a slow disk, an election takes long, and the next campaign must not interrupt it.
         self.parts.syncs.note_vote(began.elapsed());
         Ok(())
     }
@@ -251,8 +261,8 @@ impl RaftLogStorage<Types> for Store {
         Ok(())
     }
 
-    /// The log returns at most the last durable entry. openraft replays up to here, and fails to start if an entry is
-    /// missing.
+    /// At a start, openraft replays the entries up to the one that this returns, and fails if one is missing. So the
+    /// log returns at most its last durable entry.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.parts.log.committed().map(log_id))
     }
@@ -265,6 +275,7 @@ impl RaftLogStorage<Types> for Store {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let stored = entries.iter().map(payload::to_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)?;
 
+        // `syncs` counts the bytes that wait for the disk, to notice a disk that hangs.
         let syncs = self.parts.syncs.clone();
         let bytes = entries.iter().map(weight).sum();
         syncs.begin_append(bytes);
@@ -272,6 +283,7 @@ impl RaftLogStorage<Types> for Store {
             syncs.end_append(bytes);
             callback.io_completed(result.map_err(io_error));
         });
+        // The holders of leases begin to invalidate what the entries touch while the disk writes.
         self.parts.leases.receive(&entries);
         self.parts.log.append(stored, done);
 
@@ -281,6 +293,7 @@ impl RaftLogStorage<Types> for Store {
             tail.push(entry);
         }
         if let Some(last) = last {
+            // Wake the tasks that wait for new entries, such as replication.
             self.parts.appended.send_replace(last);
         }
         Ok(())
@@ -293,7 +306,7 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        // A failure is fatal to the log, which reports it itself.
+        // The callback ignores the result, because the log reports a failure itself, which ends the node.
         self.parts.log.purge(entry_id(upto), Box::new(|_| ()));
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The last entries of the log, decoded, in memory.
 //!
-//! An entry is read several times right after it was appended: once to apply it, and once for each peer. From here,
-//! this costs a few reference counts instead of a disk read, a checksum and a decoding each time. Clones share bodies
-//! and requests with openraft and the log's writer.
+//! An entry is read several times right after it was appended: once to apply it, and once for each peer. Without this
+//! cache, each read would cost a disk read, a checksum and a decoding. With it, a read only clones the entry. That is
+//! cheap, because clones share the body and the request.
 
 use crate::base::types::{Entry, body_length};
 use openraft::EntryPayload;
@@ -21,7 +21,8 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// Add an entry, and drop the oldest ones beyond the limits. After a gap in the indexes, the tail begins again.
+    /// Add an entry, and drop the oldest ones beyond the limits. If the entry does not follow the last one, as after
+    /// the install of a Raft snapshot, all earlier entries are dropped.
     pub fn push(&mut self, entry: Entry) {
         if self.entries.back().is_some_and(|last| last.log_id.index + 1 != entry.log_id.index) {
             *self = Tail::default();
@@ -40,8 +41,8 @@ impl Tail {
         }
     }
 
-    /// Entries from `from` up to `to` (exclusive): as many as `bytes_max` allows, but at least one. `None`: `from` is
-    /// not here.
+    /// Entries from `from` up to `to` (exclusive): as many as `bytes_max` allows, but at least one. `None`: the range
+    /// is empty, or the entry `from` is not in memory.
     pub fn get(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.log_id.index;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
@@ -94,7 +95,7 @@ mod tests {
         assert_eq!(indexes(tail.get(20, 25, usize::MAX)), None, "after the last");
         tail.truncate_from(15);
         assert_eq!(indexes(tail.get(14, 20, usize::MAX)), Some(vec![14]));
-        // After an installed snapshot, the log continues at another index.
+        // After an installed Raft snapshot, the log continues at another index.
         tail.push(blank(100));
         assert_eq!(indexes(tail.get(14, 20, usize::MAX)), None);
         assert_eq!(indexes(tail.get(100, 101, usize::MAX)), Some(vec![100]));
