@@ -1,12 +1,17 @@
 //! The append queue: a follower passes AppendEntries requests to openraft in the order of their arrival.
 //!
-//! A leader sends the next request before it has the response to the last one. If one request overtook another here,
-//! its response would be a conflict at an index that the leader later learns to match. openraft would treat this
-//! follower as one that has lost its log.
+//! A leader sends the next request before it has the response to the last one. Suppose that the request with entry 43
+//! overtook the one with entry 42 here. The follower would refuse entry 43, because it lacks entry 42. But the leader
+//! reads the responses in the order of its requests: first that the follower has entry 42, and then that it lacks entry
+//! 42. The leader would conclude that the follower has lost its log.
 //!
-//! `Raft::stream_append` keeps the order, but takes only 64 requests ahead of the disk. So each request has a stream of
-//! its own, which yields the request only when the stream of the previous request has ended. openraft reads on in a
-//! stream, and so finds its end, only after it has queued the request.
+//! openraft's `Raft::stream_append` takes a stream of requests, and keeps their order. But it lets only 64 requests of
+//! one stream wait for the disk, which is too few. So each request gets a stream of its own, and these streams form a
+//! chain:
+//!
+//! 1. A stream waits until the stream of the previous request has ended, and then yields its request.
+//! 2. openraft puts the request into its own queue, and only then polls the stream again.
+//! 3. The stream ends, which lets the next stream yield its request.
 
 use crate::base::errors::STOPPING;
 use crate::base::types::{AppendRequest, AppendResult};
@@ -25,8 +30,8 @@ pub struct AppendQueue {
 }
 
 impl AppendQueue {
-    /// Give a request its place in the order now. The future passes it to openraft, and returns the result. Later
-    /// requests wait until the future is polled or dropped.
+    /// Give a request its place in the order now. The returned future passes the request to openraft, and returns the
+    /// result. Later requests wait until that future is polled or dropped.
     pub fn submit(
         &self,
         raft: Raft,
@@ -35,15 +40,22 @@ impl AppendQueue {
         // Dropping `turn` closes the channel, which lets the next request proceed.
         let (turn, turn_ended) = oneshot::channel();
         let previous = self.latest.lock().replace(turn_ended);
-        // The first step of the stream waits for the previous request, and yields this one. The second step has no
-        // request left, so it ends the stream and drops `turn`.
+        // `unfold` calls the closure twice. The first call waits for the previous request, and yields this one. The
+        // second call has no request left, so it ends the stream and drops `turn`.
         let input = stream::unfold((previous, Some(request), turn), async |(previous, request, turn)| {
             if let Some(previous) = previous {
+                // Nothing is ever sent, so this returns when the channel closes.
                 let _ = previous.await;
             }
             let request = request?;
-            Some((request, (None, None, turn)))
+            let state_of_second_call = (None, None, turn);
+            Some((request, state_of_second_call))
         });
-        async move { Ok(pin!(raft.stream_append(input)).next().await.context(STOPPING)??) }
+        async move {
+            let mut results = pin!(raft.stream_append(input));
+            // There is no result if Raft stops first.
+            let result = results.next().await.context(STOPPING)?;
+            Ok(result?)
+        }
     }
 }

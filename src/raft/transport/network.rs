@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | `Control` | heartbeats (AppendEntries without entries), votes, transfers of leadership | two intervals for a heartbeat |
 //! | `Append` | entries | [`APPEND_TIME`], and more while many bytes are in flight |
-//! | `Snapshot` | the items of a snapshot | [`SNAPSHOT_MESSAGE_TIME`] for each message |
+//! | `Snapshot` | a Raft snapshot, in parts called *items* | [`SNAPSHOT_MESSAGE_TIME`] for each message |
 //!
 //! Invariants:
 //!
@@ -58,17 +58,17 @@ const APPEND_TIME: Duration = Duration::from_secs(8);
 /// A request gets a further second for each so many bytes in flight. Otherwise the end of a full pipeline would time
 /// out on a slow link, and be sent twice.
 const SLOW_LINK_BYTES_PER_SECOND: u64 = 128 << 10;
-/// How long the response to one message of a snapshot may take.
+/// How long the response to one message of a Raft snapshot may take.
 const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
-/// How often the receiver of a snapshot is asked for its progress.
+/// How often the receiver of a Raft snapshot is asked for its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Identifies transfers of snapshots. The receiver distinguishes them by sender and this number.
+/// Identifies transfers of Raft snapshots. The receiver distinguishes them by sender and this number.
 static NEXT_TRANSFER: AtomicU64 = AtomicU64::new(1);
 
-/// How the transfer of a snapshot has ended.
+/// How the transfer of a Raft snapshot has ended.
 enum TransferEnd {
-    /// The receiver has installed the snapshot or does not need it, or it knows a higher vote.
+    /// The receiver has installed the Raft snapshot or does not need it, or it knows a higher vote.
     Done(SnapshotResponse<Types>),
     Failed(StreamingError<Types>),
 }
@@ -79,8 +79,8 @@ impl From<RPCError<Types>> for TransferEnd {
     }
 }
 
-/// A snapshot that cannot be read does not end this node. openraft requests it again, and a damaged one is then
-/// replaced.
+/// An IO error means that this node cannot read its Raft snapshot. That must not end the node, so the peer counts as
+/// unreachable. openraft then asks for the snapshot again, and a damaged one is replaced at that time.
 impl From<io::Error> for TransferEnd {
     fn from(error: io::Error) -> TransferEnd {
         tracing::warn!("cannot send the newest snapshot: {error}");
@@ -140,7 +140,8 @@ fn unreachable(why: impl ToString) -> RPCError<Types> {
 }
 
 impl Connection {
-    /// The link to the peer's current address. A name may get another address at any time.
+    /// The link to the peer's current address. The address is looked up for each call, because a host name may resolve
+    /// to another address at any time.
     fn link(&self, purpose: Purpose) -> Rpc<Link> {
         let peers = &self.parts.peers;
         let membership = self.parts.metrics.membership();
@@ -163,11 +164,12 @@ impl Connection {
         response.map(|(answer, _)| answer).map_err(rpc_error)
     }
 
-    /// The time limit of an AppendEntries request. openraft suggests one heartbeat interval, but leaves the limit to
-    /// us.
+    /// The time limit of an AppendEntries request. openraft suggests one heartbeat interval (`hard_ttl`), but does not
+    /// enforce it.
     ///
     /// Entries get more time, because their response comes after the follower's fsync. A heartbeat waits for no disk.
-    /// It gets only two intervals, because openraft sends no further one meanwhile (`core/heartbeat/worker.rs`).
+    /// It gets only two intervals, because openraft sends no further heartbeat while it waits
+    /// (`core/heartbeat/worker.rs`).
     fn append_time(&self, option: &RPCOption) -> Duration {
         if self.purpose == Purpose::Control { 2 * option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIME) }
     }
@@ -179,15 +181,19 @@ impl Connection {
         mut request: AppendRequest,
         time: Duration,
     ) -> Rpc<impl Future<Output = AppendResponse> + use<>> {
-        // The follower may apply only what every holder of a lease has heard, and only what it has after this request.
+        // The follower may apply only what every holder of a lease has heard, so lower the commit index to that.
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
         let previous = request.prev_log_id;
         let last = last_of(&request);
+        // Followers with a lease get each commit index at once, in a message of its own if necessary. Record how far
+        // this request lets the follower apply, which saves that message: up to the commit index, or the end of its
+        // log.
         if let Some(applicable) = request.leader_commit.min(last) {
             self.parts.leases.note_told(self.node, applicable.index);
         }
 
         let message = messages::append_message(&request).map_err(unreachable)?;
+        // The link may make this call wait, and the message has all that is needed.
         drop(request);
         let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
 
@@ -197,6 +203,7 @@ impl Connection {
             let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
             let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
             parts.disks.receive(node, disk);
+            // A follower with a lease reports which entries it has heard.
             if let Some(report) = messages::report(&response) {
                 parts.leases.hear(node, &report);
             }
@@ -248,11 +255,13 @@ impl RaftNetworkV2<Types> for Connection {
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        // The voter syncs its vote before it responds. openraft counts a late response, as long as the campaign lasts.
+        // The voter syncs its vote before it responds, so the request gets as much time as entries do. openraft counts
+        // a late response, as long as the campaign lasts.
         self.ask_for_vote(messages::VOTE, request, APPEND_TIME).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
+        // A pre-vote begins a new campaign. With slow disks, that would end the last election before it can succeed.
         if self.parts.syncs.may_delay_election() {
             return Err(unreachable("the last election may still wait for slow disks"));
         }
@@ -267,12 +276,13 @@ impl RaftNetworkV2<Types> for Connection {
         if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
             return Err(unreachable("the term of this transfer is over"));
         }
-        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers
-        // have ended the leases already, because openraft accepts no changes once a transfer has begun.
+        // The leases that this leader has given must end first. Our own transfers have done that before they began,
+        // because openraft accepts no changes during a transfer. But openraft also begins a transfer itself, when the
+        // leader is removed.
         self.parts.leases.end_promises().await;
 
-        // The successor must soon have all entries. So its request uses the link of the entries, and arrives after
-        // them.
+        // All voters are told of the transfer. The successor needs all entries before it campaigns, so its message uses
+        // the link of the entries, and arrives after them.
         let successor = *request.to_node_id();
         let purpose = if successor == self.node { self.purpose } else { Purpose::Control };
         let transfer = Transfer {
@@ -284,7 +294,7 @@ impl RaftNetworkV2<Types> for Connection {
         Ok(Ok(()))
     }
 
-    /// Send the newest snapshot, which may be newer than the requested one, and wait until it is installed.
+    /// Send the newest Raft snapshot, which may be newer than the requested one, and wait until it is installed.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -292,6 +302,7 @@ impl RaftNetworkV2<Types> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        // `send_snapshot` returns only through `Err`, even after a success.
         tokio::select! {
             Err(ended) = self.send_snapshot(vote) => match ended {
                 TransferEnd::Done(response) => Ok(response),
@@ -321,14 +332,17 @@ impl Connection {
         })
     }
 
-    /// Send the newest snapshot, and then poll the receiver ([`install`](crate::repair::install)). Any response can end
-    /// the transfer, with success too. So each end is a [`TransferEnd`], which `?` returns at once.
+    /// Send the newest Raft snapshot, and then poll the receiver until it has [installed](crate::repair::install) it.
+    ///
+    /// The response to any message can end the transfer, also with success. So that `?` can return from each step,
+    /// every end is an `Err`, and this function never returns `Ok`.
     async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, TransferEnd> {
         let no_snapshot = || io::Error::other("there is no snapshot to send");
         self.tell_horizon().await?;
 
-        // First ask whether the receiver needs the snapshot. Opening a snapshot reads all of it, which may take longer
-        // than the receiver waits.
+        // The transfer is begun twice. The first time only asks whether the receiver needs the Raft snapshot, and ends
+        // this function if it does not. Opening the snapshot then reads all of it, which may take longer than the
+        // receiver waits for items. So the second time begins the real transfer.
         let log = self.parts.log.clone();
         let newest = blocking(move || snapshot::newest(&log)).await?.ok_or_else(no_snapshot)?;
         self.begin_transfer(vote, newest).await?;
@@ -348,15 +362,16 @@ impl Connection {
         }
         self.send_in_transfer(messages::SNAPSHOT_END, &transfer, Bytes::new()).await?;
 
-        // The receiver now fetches bodies, without a time limit.
+        // The receiver now fetches the bodies to which the Raft snapshot refers, which has no time limit.
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
             self.send_in_transfer(messages::SNAPSHOT_PROGRESS, &transfer, Bytes::new()).await?;
         }
     }
 
-    /// If the peer is a witness, send it the horizon before a snapshot. The snapshot may be from before the witness was
-    /// added, and the witness would then fetch all bodies like a data node.
+    /// If the peer is a witness, send it the *horizon*: the index up to which it needs no bodies. The Raft snapshot
+    /// that follows may be from before the witness was added, and the witness would then fetch all bodies like a data
+    /// node.
     async fn tell_horizon(&self) -> Rpc<()> {
         let state = self.parts.published.state();
         if !state.is_witness(self.node) {
@@ -365,7 +380,7 @@ impl Connection {
         self.ask(self.purpose, messages::HORIZON, &state.horizon(), SNAPSHOT_MESSAGE_TIME).await
     }
 
-    /// Begin the transfer of a snapshot, which ends the former transfer. Returns the number of the new one.
+    /// Begin the transfer of a Raft snapshot, which ends the former transfer. Returns the number of the new one.
     async fn begin_transfer(&self, vote: Vote, meta: StoredMeta) -> Result<u64, TransferEnd> {
         let transfer = NEXT_TRANSFER.fetch_add(1, Ordering::Relaxed);
         let request = SnapshotBegin { transfer, vote: vote.into(), meta };
@@ -373,7 +388,7 @@ impl Connection {
         Ok(transfer)
     }
 
-    /// Send one message of a snapshot's transfer. `Ok` means that the transfer continues.
+    /// Send one message of a Raft snapshot's transfer. `Ok` means that the transfer continues.
     async fn send_in_transfer<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Result<(), TransferEnd> {
         let response = call(&self.link(self.purpose)?, kind, request, body, SNAPSHOT_MESSAGE_TIME).await;
         let (progress, _) = response.map_err(rpc_error)?;

@@ -5,8 +5,9 @@
 //! does, so the stream is polled late:
 //!
 //! * A new commit index waits for the next entries. For example, the request with entry 43 also says that entry 42 is
-//!   committed. That halves the messages of a change. Nodes with readers are told at once ([`leases`](crate::leases)).
-//! * While a small request has no response, the next entries are gathered.
+//!   committed. That halves the messages of a change. Followers with a lease cannot wait, and get the commit index at
+//!   once in a separate message ([`leases`](crate::leases)).
+//! * While a small request has no response, the next entries are *gathered*: they wait, and then share one request.
 //!
 //! Requests are sent in order, and their results reach openraft in the same order.
 
@@ -19,9 +20,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The most requests in flight. Requests must go on while the follower's disk syncs, because no change is visible
-/// before each node with readers has heard of it. So this is just below the 1,024 requests that a connection serves at
-/// once.
+/// The most requests in flight. It is just below the 1,024 requests that a connection serves at once.
+///
+/// A follower responds only after its disk has synced. But no change is visible before each follower with a lease has
+/// heard of it, so a slow disk must not stop further requests from being sent.
 const REQUESTS_MAX: usize = 1000;
 /// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;
@@ -44,7 +46,7 @@ struct InFlight {
     bytes: usize,
 }
 
-/// A request with entries that was passed on.
+/// What the [`Pacer`] remembers of the previous request.
 struct LastRequest {
     last_index: u64,
     bytes: usize,
@@ -76,10 +78,12 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pacer<S> {
         if let Some(LastRequest { last_index, bytes }) = self.previous {
             // Wait for new entries, which can carry the commit index of the previous ones.
             let _ = timeout(COMMIT_DELAY, self.appended.wait_for(|appended| *appended > last_index)).await;
+            // Gather further entries until all requests have their responses.
             if bytes <= SMALL_BYTES {
                 let _ = timeout(GATHER_TIME, self.in_flight.wait_for(|in_flight| in_flight.requests == 0)).await;
             }
         }
+        // Keep within the limit of bytes. This wait has no timeout.
         self.in_flight.wait_for(|in_flight| in_flight.bytes < BYTES_MAX).await.ok()?;
 
         let request = self.input.next().await?;
@@ -90,11 +94,12 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pacer<S> {
     }
 }
 
-/// Send the requests of `input` in order, wait for several responses at once, and pass them on in order, up to the
-/// first one that ends the stream.
+/// Send the requests of `input` in order, without waiting for each response. Returns the responses in the same order,
+/// up to and including the first one that is no success.
 ///
-/// `appended` is the last index of this node's log. `send` has two stages: its future `Sent` resolves when the request
-/// is queued on the connection, to the future `Answer` of the response.
+/// `appended` is the last index of this node's log. `send` has two stages. It returns a future `Sent`, which resolves
+/// when the request is queued on the connection. The result of `Sent` is a second future, `Answer`, which resolves to
+/// the response.
 pub fn pipeline<'s, Sent, Answer>(
     input: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
     appended: watch::Receiver<u64>,
@@ -119,12 +124,12 @@ where
                 // The pacer need not be woken, because it only waits for these numbers to fall.
                 false
             });
-            send(request).map(move |started| (started, bytes))
+            send(request).map(move |queued| (queued, bytes))
         }
     });
 
     // `buffered` waits for many responses at once, and yields them in the order of their requests.
-    let answers = started.map(async |(started, bytes)| Ok((started?.await?, bytes))).buffered(REQUESTS_MAX);
+    let answers = started.map(async |(queued, bytes)| Ok((queued?.await?, bytes))).buffered(REQUESTS_MAX);
     until_failure(answers.map_ok(move |(result, bytes)| {
         in_flight.send_modify(|in_flight| {
             in_flight.requests -= 1;
@@ -137,13 +142,14 @@ where
 /// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
 fn until_failure<'s>(answers: impl Stream<Item = AppendResponse> + Send + 's) -> BoxStream<'s, AppendResponse> {
     // The state of `unfold` is the remaining stream, or `None` after a response that ends it.
-    let ended = stream::unfold(Some(Box::pin(answers)), async |answers| {
+    let passed_on = stream::unfold(Some(Box::pin(answers)), async |answers| {
         let mut answers = answers?;
         let answer = answers.next().await?;
+        // The outer result is that of the network, and the inner one that of the follower.
         let goes_on = matches!(answer, Ok(Ok(_)));
         Some((answer, goes_on.then_some(answers)))
     });
-    Box::pin(ended)
+    Box::pin(passed_on)
 }
 
 #[cfg(test)]
