@@ -1,8 +1,13 @@
 //! Which sessions have borrowed which inodes, for write-behind.
 //!
-//! For example, session 7 borrows the file `/a/b`. It then has a [`Delegation`], and a [`Queue`] that numbers its
-//! entries. It also has three [`Share`]s: `Held` for the file, and `Above` for `/a` and `/`. By these shares, a command
-//! that renames `/a` finds the delegation that it must recall. At most one session holds an inode.
+//! A mount that has borrowed an inode, the *holder*, changes the inode without asking the cluster, and sends the
+//! changes later from a queue. When another client needs the inode, the cluster *recalls* the delegation: it asks the
+//! holder to send the rest of its queue, and to return its inodes. At most one session holds an inode.
+//!
+//! For example, session 7 borrows the file `/a/b`. It then has a [`Delegation`], and a [`Queue`] that numbers the
+//! entries in which it sends its changes. It also has three [`Share`]s, which mark the inodes that the delegation
+//! involves: `Held` for the file, and `Above` for `/a` and `/`. By these shares, a command that renames `/a` finds the
+//! delegation that it must recall.
 
 use super::hashed_map::HashedMap;
 use crate::{Blocked, Cause, Ino, LogIndex, Loss, SessionId, Timestamp};
@@ -15,17 +20,18 @@ pub(crate) struct Delegations {
     pub active: HashedMap<SessionId, Delegation>,
     pub shares: HashedMap<(Ino, SessionId), Share>,
     pub queues: HashedMap<SessionId, Queue>,
-    /// The latest losses. Since format 11.
+    /// The latest delegations that have ended without being returned, so that queued changes may be lost. Since format
+    /// 11.
     pub losses: HashedMap<SessionId, Loss>,
-    /// When a delegation last ended without being returned, in the formats before `losses`. Only for monitoring:
-    /// neither hashed nor exported.
+    /// The formats without `losses` record only when the last such delegation has ended. This time is only for
+    /// monitoring, and is part neither of the state's hash nor of Raft snapshots.
     pub abandoned: Timestamp,
 }
 
 /// The right of one session to change its borrowed inodes without asking the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delegation {
-    /// The entry with the first grant of the delegation.
+    /// Identifies the delegation: the entry that has granted its first inodes.
     pub(crate) id: LogIndex,
     /// How long the holder may be silent.
     pub(crate) lifetime_ns: u64,
@@ -60,14 +66,15 @@ pub struct Queue {
 }
 
 impl Delegation {
-    /// Whether another client waits for the end of the delegation.
+    /// Whether another client waits for the end of the delegation. No client waits if the delegation is recalled only
+    /// because a node stops, or because a file is due to expire.
     pub(crate) fn is_awaited(&self) -> bool {
         self.recalled.is_some_and(|cause| !matches!(cause, Cause::Shutdown | Cause::Expiry))
     }
 }
 
 impl Delegations {
-    /// The inodes that a session has borrowed, oldest first.
+    /// The inodes that a session has borrowed, in the order of their numbers.
     pub fn held_by(&self, session: SessionId) -> impl Iterator<Item = Ino> {
         let held = self.shares.iter().filter(move |((_, id), share)| *id == session && **share == Share::Held);
         held.map(|((ino, _), _)| *ino)
@@ -82,8 +89,11 @@ impl Delegations {
         self.shares.get(&(ino, session)) == Some(&Share::Held)
     }
 
-    /// The session that has borrowed this inode, if any. A reserved number that is still unused counts as held, because
-    /// an NFS handle can name an inode whose creation is still queued.
+    /// The session that has borrowed this inode, if any.
+    ///
+    /// A holder may have created an inode whose creation is still in its queue, so that the state lacks the inode.
+    /// Another client can already name that inode by an NFS handle. So the unused numbers that are reserved for a
+    /// holder count as borrowed too.
     pub fn holder(&self, ino: Ino) -> Option<SessionId> {
         if let Some((session, _)) = self.shares_of(ino).find(|(_, share)| *share == Share::Held) {
             return Some(session);
@@ -98,8 +108,8 @@ impl Delegations {
         Some(Blocked { delegation: self.active.get(&session)?.id, cause })
     }
 
-    /// Whether a delegation is recalled for a view. A view needs a state without delegations, so no new delegation
-    /// begins meanwhile.
+    /// Whether a delegation is recalled because a view or a snapshot is to be taken. Both need a state that lacks no
+    /// queued change, so no new delegation may begin meanwhile.
     pub fn is_view_waiting(&self) -> bool {
         self.active.iter().any(|(_, delegation)| delegation.recalled == Some(Cause::View))
     }

@@ -3,9 +3,10 @@
 //! For example, the state maps a directory and a name to an inode. To find the names of an inode without a search of
 //! all dentries, it also has the index `links`.
 //!
-//! Commands rely on the indexes, so an error in an index is as serious as an error in the data (I10). The indexes are
-//! neither hashed nor exported. Import computes them anew, and `check` compares them with newly computed ones. Every
-//! change of a replicated item is applied to the indexes as well, with the functions below.
+//! Commands rely on the indexes, so an error in an index is as serious as an error in the data. Every change of a
+//! replicated item must therefore be applied to the indexes as well, with the functions below. The indexes are neither
+//! hashed nor stored in Raft snapshots. A node computes them anew when it loads a Raft snapshot, and `State::check`
+//! compares them with newly computed ones (invariant I10).
 
 use super::hashed_map::HashedMap;
 use super::inode::Inode;
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 
 #[cfg(test)]
 thread_local! {
-    /// How many links were followed. Tests measure work in this unit, because times vary.
+    /// How many items of `links` were visited. Tests measure work in this unit, because times vary.
     pub(crate) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
@@ -32,7 +33,8 @@ pub(crate) struct Derived {
     /// For each body in use, the total length of the extents that refer to the body; never 0. Bytes that several files
     /// share count once for each file.
     pub(crate) bodies: PackedMap<LogIndex, u64>,
-    /// Inodes with an effective deadline.
+    /// The inodes that are due to expire, by deadline. Orphans and directories with entries cannot expire, and are left
+    /// out.
     pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
     /// Ephemeral inodes, by the session with which they end.
     pub(crate) ephemerals: OrdSet<(SessionId, Ino)>,
@@ -42,19 +44,20 @@ pub(crate) struct Derived {
     pub(crate) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
     pub(crate) allocated: u64,
-    /// How much is below each directory. This index exists only while there are quotas, because it costs every change
-    /// of a file or name about 10 µs, and every directory 60 bytes of memory. So the first quota counts the whole tree
-    /// once.
+    /// The *total* of each directory: how many names and bytes are below it, which is what quotas limit. This index
+    /// exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every
+    /// directory 60 bytes of memory. So the whole tree is counted when the first quota is set.
     pub(crate) totals: Option<Totals>,
 }
 
 impl Derived {
-    /// The indexes of these dentries and extents. The items of each index are sorted first, which is several times
-    /// faster than single insertions.
+    /// The indexes that follow from these dentries and extents. The caller adds those of inodes and sessions. The items
+    /// of each index are sorted first, which is several times faster than single insertions.
     pub(super) fn new(dentries: &HashedMap<(Ino, Name), Dentry>, extents: &HashedMap<(Ino, u64), Extent>) -> Derived {
         let cookies = dentries.iter().map(|((parent, name), dentry)| ((*parent, dentry.cookie), name.clone()));
         let links = dentries.iter().map(|((parent, _), dentry)| ((dentry.ino, *parent, dentry.cookie), ()));
 
+        // Group the extents by their bodies, and add up the lengths in each group.
         let mut uses: Vec<(LogIndex, u32)> = extents.iter().map(|(_, extent)| (extent.index, extent.length)).collect();
         uses.sort_unstable();
         let bodies = uses.chunk_by(|(one, _), (other, _)| one == other).filter_map(|uses_of_body| {
@@ -78,6 +81,7 @@ impl Derived {
             self.drop_inode(ino, old);
             self.add_inode(ino, new);
         }
+        // The bytes of a file count in the totals of all directories above it.
         if self.totals.is_some() && old.allocated() != new.allocated() {
             let bytes = |inode: &Inode| Total { files: 0, bytes: inode.allocated() };
             self.recount_names(&self.directories_above(ino), bytes(old), bytes(new));
@@ -125,6 +129,7 @@ impl Derived {
 
     /// Update the totals of a directory and of all above it, after something of size `old` was replaced by `new` there.
     pub(super) fn recount(&mut self, directory: Ino, old: Total, new: Total) {
+        // The totals are taken out while they change, because the walk upwards borrows `self`.
         let Some(mut totals) = self.totals.take() else { return };
         for above in self.upwards(directory) {
             totals.set(above, totals.get(above).minus(old).plus(new));
@@ -133,7 +138,8 @@ impl Derived {
     }
 
     /// Update the totals after the size of an inode has changed from `old` to `new`. The inode counts once for each of
-    /// its names. `above` is the result of [`Derived::directories_above`] for the inode.
+    /// its names. `above` has the directories above these names, each with the number of the names below it
+    /// ([`Derived::directories_above`]).
     pub(crate) fn recount_names(&mut self, above: &BTreeMap<Ino, u64>, old: Total, new: Total) {
         let Some(totals) = &mut self.totals else { return };
         for (&directory, &names) in above {
@@ -164,8 +170,10 @@ impl Derived {
 
     /// As [`Derived::parents`], but only the directories whose number is at least `directory`.
     pub(crate) fn parents_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
-        let first = move |from| self.links_from(ino, from).next().map(|(parent, _)| parent);
-        std::iter::successors(first(directory), move |parent| first(Ino(parent.0.checked_add(1)?)))
+        let first_parent_from = move |lowest| self.links_from(ino, lowest).next().map(|(parent, _)| parent);
+        // To skip the further names in a directory, each lookup begins at the number after that directory's.
+        let next_parent = move |parent: &Ino| first_parent_from(Ino(parent.0.checked_add(1)?));
+        std::iter::successors(first_parent_from(directory), next_parent)
     }
 
     /// All directories above the names of an inode, each with the number of these names below it. For example, a file

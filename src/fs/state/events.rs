@@ -1,5 +1,7 @@
-//! The events of the last applied entry, which wait here until the node takes them for its watchers. They are neither
-//! hashed nor exported, and no command depends on them.
+//! The events of the last applied entry. An *event* is a change by path, as `keelfs watch` prints it: "`/a` was
+//! written". The events wait here until the node takes them for the clients that watch the tree.
+//!
+//! Events are part neither of the state's hash nor of Raft snapshots, and no command depends on them.
 
 use crate::{Event, LogIndex};
 use keelfs_base::limits::ENTRY_EVENTS_BYTES_MAX;
@@ -9,7 +11,8 @@ pub(crate) struct Events {
     pub(crate) list: Vec<Event>,
     /// The size of all events in `list`.
     bytes: usize,
-    /// An event could not be recorded, or the events are too large. Watchers then get one rescan instead of the list.
+    /// An event could not be recorded, or the events are too large. Instead of the list, watchers then get a single
+    /// *rescan*: an event which says that anything in the tree may have changed.
     pub(crate) is_incomplete: bool,
 }
 

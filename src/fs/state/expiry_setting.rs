@@ -1,7 +1,12 @@
 //! The two settings that make inodes expire: the deadline of an inode, and the default time to live of a directory.
 //!
-//! Each setting has several forms. For example, `default-ttl` can be `1h`, `1h inside` or `1h unchanged`. The last two
-//! make the directory a folder for temporary files (`commands/temporary.rs`).
+//! A new inode gets its deadline from the default of its directory, the attribute `default-ttl`. The default has three
+//! forms:
+//!
+//! * `1h`: each new entry of the directory expires after an hour, wherever it is moved.
+//! * `1h inside`: the directory is a folder for temporary files (`commands/temporary.rs`). A file that is created below
+//!   it expires after an hour, unless it has been moved out of the folder.
+//! * `1h unchanged`: as `inside`, but each change of the file renews its deadline.
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -46,8 +51,9 @@ impl<T> ExpirySetting<T> {
     }
 }
 
-/// Earlier formats have an `Option` in place of this type. A derived `Serialize` would give the hash a tag of four
-/// bytes. With a tag of one byte, `Unset` and `Plain` keep the encoding and the hash of `None` and `Some`.
+/// Earlier formats have an `Option` in place of this type, and the hash of their states must not change. The hash gives
+/// an `Option` a tag of one byte, but a derived enum a tag of four bytes. So the tag is written by hand as one byte,
+/// and `Unset` and `Plain` keep the encoding and the hash of `None` and `Some`.
 impl<T: Serialize> Serialize for ExpirySetting<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

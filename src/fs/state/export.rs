@@ -9,12 +9,16 @@
 //! Mounts*, Witnesses?, Schedules?, EarlyDeletion?, (Snapshot, Older*)*, End
 //! ```
 //!
-//! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
-//! demand. Derived indexes are not exported. The header contains the fields of the state that are not in maps, and the
-//! expected hash.
+//! Most kinds carry a batch of elements from one map of [`State`], whose fields explain them. Within each kind, the
+//! elements are in the order of their keys. Each item is far below 1 MiB encoded, and is produced on demand. The header
+//! contains the fields of the state that are not in maps, and the expected hash. The indexes that can be computed from
+//! the maps (`State::derived`) are not exported.
 //!
-//! I15 An export has a format that this build supports, starts with its header and finishes with `End`. The imported
-//!     state has the hash that the header names.
+//! The snapshots of the tree come last, the newest first. Each is stored as its differences from the next newer tree,
+//! in `Older` items.
+//!
+//! The importer checks invariant I15 of the state: an export has a format that this build supports, starts with its
+//! header and finishes with `End`. The imported state has the hash that the header names.
 
 use super::State;
 use super::delegations::{Delegation, Delegations, Queue, Share};
@@ -39,7 +43,8 @@ const ITEM_BYTES: usize = 512 << 10;
 /// Upper estimate of the encoded size of one element, in bytes, without names and values.
 const FIXED_BYTES: usize = 256;
 
-/// One bounded part of an exported state.
+/// One bounded part of an exported state. The position of a variant is stored, so newer variants follow `End` here,
+/// although they precede it in an export.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Item {
     Header(Header),
@@ -49,7 +54,9 @@ pub enum Item {
     Xattrs(Vec<(Ino, Bytes, Bytes)>),
     Sessions(Vec<(SessionId, Session)>),
     Replies(Vec<(SessionId, Sequence, Outcome)>),
+    /// Each orphan, with the number of sessions that may have it open.
     Orphans(Vec<(Ino, u32)>),
+    /// Which session may have which orphan open.
     Holds(Vec<(SessionId, Ino)>),
     Nodes(Vec<(u64, NodeRecord)>),
     Locks(Vec<(Ino, InodeLocks)>),
@@ -58,28 +65,29 @@ pub enum Item {
     Quotas(Vec<(Ino, Quota)>),
     /// The fencing token of the next exclusive lock. Since format 6.
     NextToken(u64),
-    /// Since format 7.
+    /// How long sessions may be silent, in nanoseconds. Since format 7.
     Lifetimes(Vec<(SessionId, u64)>),
-    /// `Queues`, `Delegations` and `Shares` exist since format 9.
+    /// `Queues`, `Delegations` and `Shares` are the records of write-behind. Since format 9.
     Queues(Vec<(SessionId, Queue)>),
     Delegations(Vec<(SessionId, Delegation)>),
     Shares(Vec<((Ino, SessionId), Share)>),
-    /// `Schedules`, `Snapshot` and `Older` exist since format 10. The newest snapshot comes first.
+    /// `Schedules`, `Snapshot` and `Older` are the snapshots of the tree, and their settings. Since format 10.
     Schedules(Counters, Vec<(Name, Schedule)>),
     Snapshot(SnapshotRecord),
     Older(Vec<Older>),
-    /// Since format 11.
+    /// The delegations that have ended without being returned. Since format 11.
     Losses(Vec<Loss>),
-    /// Since format 12.
+    /// The values that keep the fingerprints of defragmented files unchanged. Since format 12.
     Corrections(Vec<(Ino, u128)>),
-    /// `Courtesies`, `Ended`, `Incidents` and `Mounts` exist since format 13.
+    /// `Courtesies`, `Ended`, `Incidents` and `Mounts` are the records that help mounts through outages. Since format
+    /// 13.
     Courtesies(Vec<(SessionId, Courtesy)>),
     Ended(Vec<(SessionId, Session)>),
     Incidents(Vec<((LogIndex, u32), Incident)>),
     Mounts(Vec<(SessionId, MountProfile)>),
     /// Since format 14.
     Witnesses(Witnesses),
-    /// Since format 17.
+    /// When scheduled snapshots were last deleted to make room. Since format 17.
     EarlyDeletion(EarlyDeletion),
 }
 
@@ -139,6 +147,7 @@ impl State {
         let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
+        // The formats without this counter leave it at 0, and their exports have no item for it.
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
         let lifetimes = self.lifetimes.iter().map(|(id, ns)| (*id, *ns));
         let corrections = self.corrections.iter().map(|(ino, correction)| (*ino, *correction));
@@ -220,6 +229,7 @@ fn loss_bytes(loss: &Loss) -> usize {
     loss.paths.iter().map(Bytes::len).fold(loss.label.len(), usize::saturating_add)
 }
 
+/// The size of the only part of a reply that can be large: the list of versions in the reply to a transaction.
 fn versions_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Ok(Reply::Committed { versions, .. }) => size_of_val(&versions[..]),
@@ -238,6 +248,7 @@ fn fixed_batches<I: Iterator>(items: I) -> impl Iterator<Item = Vec<I::Item>> {
     batches(items, |_| 0)
 }
 
+/// Take elements until the batch is full. The first element is taken whatever its size. `None` if no element is left.
 fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> usize) -> Option<Vec<I::Item>> {
     let first = items.next()?;
     let mut batch_bytes = bytes(&first);
@@ -256,8 +267,7 @@ fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> 
 pub struct Importer {
     state: State,
     header: Option<Header>,
-    /// The snapshots so far, newest first, each with its tree. When the first snapshot arrives, `state` is complete and
-    /// gets its derived indexes.
+    /// The snapshots of the tree so far, newest first, each with its tree.
     snapshots: Vec<(SnapshotRecord, State)>,
     /// [`Item::End`] has arrived.
     ended: bool,
@@ -308,6 +318,7 @@ impl Importer {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
             Some((_, newer)) => newer.frozen(&record),
+            // The first snapshot is a clone of the live state, which is complete by now. The clone needs the indexes.
             None => {
                 self.state.derived = self.state.compute_derived();
                 self.state.frozen(&record)
@@ -329,6 +340,7 @@ impl Importer {
         self.state.applied = header.applied;
         self.state.cluster = header.cluster;
         self.state.wall = header.wall;
+        // The leader's unadjusted clock is not exported. The wall time stands in for it until the next entry.
         self.state.clock = header.wall;
         self.state.next_ino = header.next_ino;
         self.state.next_node = header.next_node;
@@ -341,6 +353,8 @@ impl Importer {
             Some(header) if ended => header.hash,
             _ => return Err(broken("the export is incomplete")),
         };
+
+        // The snapshots have arrived newest first, and the state lists them oldest first.
         for (record, tree) in snapshots.into_iter().rev() {
             if tree.tree_hash() != record.hash {
                 return Err(broken(&format!("the snapshot {} has another hash than when it was taken", record.name)));
@@ -362,6 +376,7 @@ impl State {
     /// Add the data of an item to its map. The derived indexes are computed at the end.
     fn import(&mut self, item: Item) -> Result<(), Broken> {
         match item {
+            // The importer handles these items itself.
             Item::Header(_) | Item::End | Item::Snapshot(_) | Item::Older(_) => {}
             Item::Schedules(counters, schedules) => {
                 self.snapshots.counters = counters;

@@ -2,8 +2,8 @@
 //!
 //! Replicas with different builds compare hashes, so the hashed bytes must not depend on the compiler, the word size or
 //! the version of an encoder. Every number is little-endian and of full width, every sequence and string is preceded by
-//! its length (64 bits), every enum variant by its position (32 bits). No field can be omitted, because the type's own
-//! `Serialize` visits them.
+//! its length (64 bits), every enum variant by its position (32 bits). The fields are visited by the type's own
+//! `Serialize`, so a new field cannot be forgotten.
 //!
 //! Decision: the hash does not use the bytes of `codec`, because it must survive a change of the codec. Cost: this
 //! serializer.
@@ -158,8 +158,10 @@ impl ser::Serializer for &mut Canonical {
 }
 
 /// Implements serde's traits for compound values. Each such value is encoded as its parts in order, without their
-/// names. One line of the input names a trait and its methods; a type in parentheses is that of the ignored name of a
-/// field.
+/// names.
+///
+/// One line of the input names a trait and its methods. The methods for the fields of structs also get the name of the
+/// field, which they ignore. For those, the parentheses contain the type of that argument.
 macro_rules! compound {
     ($($kind:ident: $($method:ident($($name:ty)?)),+;)*) => {$(
         impl ser::$kind for &mut Canonical {

@@ -1,5 +1,8 @@
 //! A persistent ordered map that maintains a hash of its contents.
 //!
+//! Replicas compare hashes of their states to detect errors. The state is too large to hash for each comparison, so
+//! each of its maps updates its own hash with every change.
+//!
 //! The hash is the wrapping sum of the hashes of the items. It does not depend on the order of changes, and an
 //! insertion or removal hashes one or two items. This is incremental multiset hashing by addition (Bellare and
 //! Micciancio 1997), without the protection against an adversary: it has to detect errors of replicas, not attacks.
@@ -12,7 +15,7 @@ use itertools::Either;
 use serde::Serialize;
 use std::ops::RangeBounds;
 
-/// I11 `sum` is the wrapping sum of the hashes of all items.
+/// Invariant I11 of the state: `sum` is the wrapping sum of the hashes of all items.
 #[derive(Clone)]
 pub(crate) struct HashedMap<K, V> {
     map: PackedMap<K, V>,
@@ -61,7 +64,8 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
     /// Insert many items.
     pub(crate) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
         let items: Vec<_> = items.collect();
-        // The items of an export come in order and replace nothing, so their hashes need only be added to the sum.
+        // The items from a Raft snapshot come in order and replace nothing. So no old hash has to be subtracted, and
+        // the map can take the items all at once.
         if self.map.can_append(&items) {
             self.sum = items.iter().fold(self.sum, |sum, item| sum.wrapping_add(hash_of(item)));
             self.map.extend(items);
@@ -97,7 +101,9 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
 }
 
 impl<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize> HashedMap<K, V> {
-    /// See [`PackedMap::diff`].
+    /// The items that differ between the two maps, in order, from the key `from` on. Each difference is a key, its
+    /// value in this map, and its value in `other`. The comparison is fast, because it skips the memory that the maps
+    /// share.
     pub(crate) fn diff<'a>(&'a self, other: &'a Self, from: Option<K>) -> impl Iterator<Item = Difference<'a, K, V>> {
         self.map.diff(&other.map, from)
     }
@@ -107,15 +113,17 @@ impl<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize> HashedMap<K, V> {
     pub(crate) fn diff_is_complete(&self, other: &Self) -> bool {
         let hash = |key, value: Option<&V>| value.map_or(0, |value| hash_of(&(key, value)));
         let mut sum = self.sum;
-        for (key, own, others) in self.diff(other, None) {
-            sum = sum.wrapping_sub(hash(key, own)).wrapping_add(hash(key, others));
+        for (key, own_value, other_value) in self.diff(other, None) {
+            sum = sum.wrapping_sub(hash(key, own_value)).wrapping_add(hash(key, other_value));
         }
         sum == other.sum
     }
 
-    /// As [`HashedMap::diff`], for differences that are stored. A missing difference would be noticed only after the
-    /// log is purged. So the fast comparison is checked against the sums, and all items are compared if the check
-    /// fails.
+    /// As [`HashedMap::diff`], but checked against the sums. If the check fails, all items are compared instead.
+    ///
+    /// A Raft snapshot stores each snapshot of the tree as its differences from a newer tree. If a bug in the fast
+    /// comparison dropped a difference, that would be noticed only when the Raft snapshot is loaded. By then, the
+    /// entries from which the tree could be rebuilt are purged.
     pub(crate) fn verified_diff<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Difference<'a, K, V>> {
         if self.diff_is_complete(other) {
             Either::Left(self.diff(other, None))

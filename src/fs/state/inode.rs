@@ -15,9 +15,11 @@ const GROUP_EXECUTE: u32 = 0o010;
 /// All mode bits that can be set.
 pub(crate) const MODE_BITS: u32 = 0o7777;
 
-/// Cookie of the first entry of a directory. 0 stands for the position before it, where a listing starts.
+/// A *cookie* is the position of an entry in listings of its directory. This is the cookie of the first entry. 0 stands
+/// for the position before it, where a listing starts.
 pub(super) const COOKIE_FIRST: u64 = 1;
-/// The size of a directory, as shown to users: one block for each started group of entries.
+/// The size of a directory, as shown to users, is one such block for each `DIRECTORY_BLOCK_ENTRIES` entries, rounded
+/// up.
 const DIRECTORY_BLOCK_BYTES: u64 = 4096;
 const DIRECTORY_BLOCK_ENTRIES: u64 = 64;
 
@@ -31,8 +33,11 @@ pub struct Inode {
     pub(crate) atime: Timestamp,
     pub(crate) mtime: Timestamp,
     pub(crate) ctime: Timestamp,
+    /// When the inode was created.
     pub(crate) btime: Timestamp,
+    /// The entry that last changed the content, or that renamed this inode over another one.
     pub(crate) version: LogIndex,
+    /// The entry that last changed anything of the inode, metadata included.
     pub(crate) change: LogIndex,
     /// The session that created the inode.
     pub(crate) creator: SessionId,
@@ -51,7 +56,8 @@ pub(crate) struct RareFields {
     /// This field has two meanings, depending on the type of the inode:
     ///
     /// * For a directory, it is the last entry that moved the directory ([`Inode::moved`]).
-    /// * For any other inode, it is the precondition of the next rename ([`Inode::replace_if`]).
+    /// * For any other inode, it is the version that a file must have if this inode is next renamed over that file
+    ///   ([`Inode::replace_if`]).
     pub(crate) replace_if: Option<LogIndex>,
 }
 
@@ -168,10 +174,13 @@ impl Inode {
         self.rare.get().replace_if.filter(|_| !self.is_directory())
     }
 
-    /// For a directory, the last entry that gave it another name, or exchanged all its entries. Incremental backups
-    /// count everything below the directory as changed by that entry, although the inodes there did not change. Moves
-    /// are recorded since format 5, so the value of the root is at least the entry that raised the state to that
-    /// format.
+    /// For a directory, the last entry that gave it another name, or exchanged all its entries with those of another
+    /// directory. Some changes of the deadlines below the directory count as moves too. 0 if there was no move, or the
+    /// inode is no directory.
+    ///
+    /// Such a move changes the paths of all inodes below the directory, but not these inodes themselves. Incremental
+    /// backups find them by this value. Moves before format 5 are not recorded, so the entry that raises the state to
+    /// that format counts as a move of the root.
     pub(crate) fn moved(&self) -> LogIndex {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }
@@ -186,7 +195,8 @@ impl Inode {
         self.nlink > 0
     }
 
-    /// Whether the inode will stay until somebody removes it, or its entries. Snapshots show only such inodes.
+    /// Whether the inode has a name, and will not disappear by itself: it neither expires nor is ephemeral, or it is a
+    /// directory that stays because it has entries. Snapshots show only such inodes.
     pub(crate) fn is_lasting(&self) -> bool {
         self.is_linked() && (self.entries() > 0 || !self.is_transient())
     }
@@ -196,6 +206,7 @@ impl Inode {
         self.deadline().is_some() || self.ephemeral().is_some()
     }
 
+    /// The number of entries of a directory. 0 for other inodes.
     pub(crate) fn entries(&self) -> u64 {
         match self.kind {
             InodeKind::Directory { entries, .. } => entries,
@@ -231,6 +242,7 @@ impl Inode {
         }
     }
 
+    /// The bytes of data in a file, without its holes. 0 for other inodes.
     pub(crate) fn allocated(&self) -> u64 {
         match self.kind {
             InodeKind::File { allocated, .. } => allocated,

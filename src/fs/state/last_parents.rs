@@ -1,12 +1,13 @@
 //! The directory in which each orphan had its last name.
 //!
-//! An orphan has no path, but two questions need its former place: whether a client with a scoped certificate may still
-//! read the orphan, and which restore has replaced it. For example, `rm -r /a/b` deletes the open file `/a/b/f`. The
-//! last parent of `f` is then `b`, and that of `b` is `a`. The item for `b` stays as long as `f` exists, even when the
-//! inode of `b` is deleted.
+//! An orphan has no path, but two questions need its former place. May a client whose certificate is scoped to a
+//! directory still read the orphan? And is the orphan one of the files that the restore of a directory has replaced?
 //!
-//! This map is neither hashed nor exported, and no command depends on it. So a state that was loaded from a Raft
-//! snapshot knows only the parents of later orphans.
+//! For example, `rm -r /a/b` deletes the open file `/a/b/f`. The last parent of `f` is then `b`, and that of `b` is
+//! `a`. The item for `b` stays as long as `f` exists, even when the inode of `b` is deleted.
+//!
+//! This map is part neither of the state's hash nor of Raft snapshots, and no command depends on it. So a state that
+//! was loaded from a Raft snapshot knows only the parents of later orphans.
 
 use crate::Ino;
 use imbl::OrdMap;
@@ -26,8 +27,9 @@ impl LastParents {
         *count = count.saturating_add(1);
     }
 
-    /// Forget an inode that is no longer an orphan, because it was deleted or has a name again. Also forgets the
-    /// deleted directories that were kept only for this inode. `exists` tells whether the state still has an inode.
+    /// Forget an inode that is no longer an orphan, because it was deleted or has a name again. A directory stays while
+    /// it is the last parent of other items, and is forgotten together with the last of them. `exists` tells whether
+    /// the state still has an inode.
     pub(crate) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
         while !self.child_counts.contains_key(&ino) {
             let Some(parent) = self.parents.remove(&ino) else { return };
@@ -35,6 +37,8 @@ impl LastParents {
                 Some(count @ 2..) => self.child_counts.insert(parent, count.saturating_sub(1)),
                 _ => self.child_counts.remove(&parent),
             };
+
+            // A parent that was deleted has stayed only for its children, so it may be the next to go.
             if exists(parent) {
                 return;
             }
@@ -44,7 +48,7 @@ impl LastParents {
 
     /// The last parent of an orphan; if that directory was removed too, its last parent, and so on.
     pub(crate) fn above(&self, orphan: Ino) -> impl Iterator<Item = Ino> + '_ {
-        let directory = |ino: &Ino| self.parents.get(ino).copied();
-        std::iter::successors(directory(&orphan), directory)
+        let last_parent = |ino: &Ino| self.parents.get(ino).copied();
+        std::iter::successors(last_parent(&orphan), last_parent)
     }
 }

@@ -4,12 +4,16 @@
 //! `dentries` with the key (root, `a`), and an item in `extents` with the key (its inode, offset 0).
 //!
 //! All maps are persistent, so a clone of the state is cheap: it copies a few references, and later changes do not
-//! affect it. All other files change inodes, dentries, extents and sessions only through `put_*`, `remove_*` and
-//! `update_*` below, which also update the derived indexes. Each map maintains its own hash.
+//! affect it. Each map maintains a hash of its items, from which [`State::hash`] is computed.
 //!
-//! Decision: maps over the whole tree (dentries by directory and name, extents by file and offset) instead of maps in
-//! each inode. With a million small files, the latter would mean a million nearly empty tree nodes of half a kilobyte
-//! each; and an export is a plain iteration. Cost: a lookup compares pairs, and its depth is that of the whole tree.
+//! Beside the maps, the state has *derived* indexes, which are computed from the maps to make lookups fast. To keep
+//! these indexes correct, other files change inodes, dentries, extents and sessions only through `put_*`, `remove_*`
+//! and `update_*` below.
+//!
+//! Decision: the maps span the whole tree (dentries by directory and name, extents by file and offset), and an inode
+//! has no maps of its own. With a million small files, a map in each inode would mean a million nearly empty B-tree
+//! nodes of half a kilobyte each. Also, an export of the state is a plain iteration. Cost: a lookup compares pairs, and
+//! searches a map that has the items of all files.
 
 pub mod delegations;
 pub mod derived;
@@ -65,16 +69,17 @@ use witnesses::Witnesses;
 ///     and no dentry.
 /// I3  The root can be reached from every directory that has a name, by following parents.
 /// I4  Every inode number is below `next_ino`, which only rises. The root exists.
-/// I5  A directory counts its entries. Their cookies are unique and below the directory's next cookie.
+/// I5  A directory counts its entries. Their *cookies* (positions in listings) are unique and below the directory's
+///     next cookie.
 /// I6  Extents belong to files, are not empty, do not overlap, and end within the file. A file counts the bytes they
-///     cover. Corrections belong to existing inodes.
-/// I7  An inode without a name is an orphan. It counts the sessions that hold it; these exist, and there is at least
-///     one.
-/// I8  Kept replies belong to sessions that exist or are kept as ended, are not below `first_outstanding`, and are
-///     counted and bounded.
+///     cover. The items of `corrections` belong to existing inodes.
+/// I7  An inode without a name is an orphan. The sessions that may have it open *hold* it. `orphans` counts these
+///     sessions; they exist, and there is at least one.
+/// I8  Each kept reply belongs to a session that exists, or is recorded as ended in `outages`. Its number is not below
+///     the session's `first_outstanding`. A session counts its kept replies, and their number is bounded.
 /// I9  `version` ≤ `change` ≤ the applied index, for each inode.
 /// I10 The derived indexes equal those computed from the replicated maps (see `derived`).
-/// I11 The sum of every map is that of its items (see `hashed_map`).
+/// I11 The hash that each map maintains is the sum of the hashes of its items (see `hashed_map`).
 /// I12 Extended attributes belong to existing inodes, which count their bytes, and are within the limits.
 /// I13 Locks are on existing inodes, belong to existing sessions, and satisfy L1 to L8 (see `locks`).
 /// I14 The session of an ephemeral inode exists. The root neither expires nor is ephemeral.
@@ -84,9 +89,10 @@ use witnesses::Witnesses;
 /// I17 Every allocated node id is below `next_node`, which only rises.
 /// I18 No two regular files have the same version.
 /// I19 Quotas belong to existing directories, and limit something.
-/// I20 Lifetimes, mounts, courtesies and fenced programs belong to existing sessions.
-/// I21 Queues belong to existing sessions, delegations to queues, and shares to delegations, which count them. At most
-///     one session holds an inode.
+/// I20 Chosen `lifetimes`, registered mounts, courtesies and fenced programs (see `outages`) belong to existing
+///     sessions.
+/// I21 Each write-behind queue belongs to an existing session, each delegation to a queue, and each share to a
+///     delegation, which counts its shares (see `delegations`). At most one session has borrowed an inode.
 /// I22 Snapshots have different names and numbers. The tree of each has the hash that it had when it was taken, and
 ///     satisfies I1 to I6, I12 and I16.
 /// I23 If an inode has the deadline of a folder for temporary files, each of its names is below such a folder.
@@ -99,12 +105,14 @@ pub struct State {
     pub(super) applied: LogIndex,
     /// The cluster time of the last applied entry.
     pub(super) cluster: ClusterTime,
-    /// The wall time of the last applied entry, adjusted by [`State::next_wall`].
+    /// The wall time of the last applied entry: the leader's clock, adjusted by [`State::next_wall`] so that it rises.
     pub(super) wall: Timestamp,
     /// The wall clock of the leader that proposed the last entry, unadjusted. Only queries use it; it is neither hashed
     /// nor exported.
     pub(super) clock: Timestamp,
+    /// The number of the next new inode.
     pub(super) next_ino: u64,
+    /// The id of the next new node.
     pub(super) next_node: u64,
     pub(super) inodes: HashedMap<Ino, Inode>,
     /// Directory entries, by directory and name.
@@ -118,28 +126,34 @@ pub struct State {
     pub(super) replies: HashedMap<(SessionId, Sequence), Outcome>,
     /// Number of sessions that may have each orphan open.
     pub(super) orphans: HashedMap<Ino, u32>,
-    /// Which session may have which orphan open.
+    /// Which session *holds* which orphan: the session may have the orphan open, and so keeps it from being deleted.
     pub(super) holds: HashedMap<(SessionId, Ino), ()>,
+    /// The nodes of the cluster, by id.
     pub(super) nodes: HashedMap<u64, NodeRecord>,
     pub(super) locks: Locks,
-    /// Since format 5.
+    /// The quotas, by directory. Since format 5.
     pub(super) quotas: HashedMap<Ino, Quota>,
     /// How long a session may be silent, in nanoseconds, for the sessions that have chosen a lifetime. Since format 7.
     pub(super) lifetimes: HashedMap<SessionId, u64>,
-    /// Since format 9.
+    /// Which sessions have borrowed which inodes, for write-behind. Since format 9.
     pub(super) delegations: Delegations,
-    /// Since format 10.
+    /// The snapshots of the tree, and their schedules. Since format 10.
     pub(super) snapshots: Snapshots<State>,
-    /// For each defragmented file, the value that keeps its [`State::data_fingerprint`] unchanged. Since format 12.
+    /// Restored copies of a file are recognized by a hash of its extents ([`State::data_fingerprint`]). Defragmentation
+    /// replaces extents, but must not change that hash. So each defragmented file has a *correction* here, which is
+    /// added to the hash. Since format 12.
     pub(super) corrections: HashedMap<Ino, u128>,
-    /// Since format 13.
+    /// The records that help mounts through outages. Since format 13.
     pub(super) outages: Outages,
-    /// Since format 14.
+    /// `None` until the cluster gets its first witness. Since format 14.
     pub(super) witnesses: Option<Arc<Witnesses>>,
-    /// Whether this is the tree of a snapshot. Lookups in a snapshot find only [lasting](Inode::is_lasting) inodes.
+    /// Whether this is the tree of a snapshot, and not the live state. Lookups in a snapshot find only
+    /// [lasting](Inode::is_lasting) inodes: they skip orphans, and files that expire or are ephemeral.
     pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
+    /// The directory in which each orphan had its last name.
     pub(super) last_parents: LastParents,
+    /// What the last applied entry has changed, for `keelfs watch`.
     pub(super) events: Events,
 }
 
@@ -160,7 +174,8 @@ pub(super) struct Entry {
     /// Where the data of the command begins in the body. Only the changes in a write-behind entry share a body, so this
     /// is 0 for all other commands.
     pub(super) body_offset: u32,
-    /// The number that the client has chosen for the inode that a queued change creates.
+    /// A mount with write-behind chooses the numbers of the inodes that it creates. This is the number for the inode
+    /// that the command creates, if the command comes from the queue of such a mount.
     pub(super) made: Option<Ino>,
 }
 
@@ -257,7 +272,7 @@ impl State {
 
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        // An absent part leaves the hash as it was in the formats before that part.
+        // A part that is absent adds nothing, so the hash stays the same as in the releases that lack the part.
         let mut hash = self.hash_by_format();
         if let Some(witnesses) = &self.witnesses {
             hash = hash_of(&(hash, witnesses));
@@ -269,20 +284,23 @@ impl State {
     }
 
     /// The hash of the parts that every state of this format has. Nodes with different builds compare hashes, so the
-    /// formula of a released format never changes.
+    /// formula of a released format never changes. Each later format with a new part has extended the formula instead.
     fn hash_by_format(&self) -> u128 {
         let format = self.format;
-        let items = self.hash_of_items();
+
+        // The parts from before delegations.
+        let oldest_parts = self.hash_of_oldest_parts();
         let quotas = self.quotas.digest();
         let next_token = self.locks.next_token();
         let base = match format {
-            FORMAT_MIN => items,
-            3..=4 => hash_of(&(items, format)),
-            5 => hash_of(&(items, format, quotas)),
-            6 => hash_of(&(items, format, quotas, next_token)),
-            _ => hash_of(&(items, format, [quotas, self.lifetimes.digest()], next_token)),
+            FORMAT_MIN => oldest_parts,
+            3..=4 => hash_of(&(oldest_parts, format)),
+            5 => hash_of(&(oldest_parts, format, quotas)),
+            6 => hash_of(&(oldest_parts, format, quotas, next_token)),
+            _ => hash_of(&(oldest_parts, format, [quotas, self.lifetimes.digest()], next_token)),
         };
 
+        // The later parts, in the order of their formats: delegations, snapshots, losses, corrections, outages.
         let delegations = self.delegations.digests();
         match format {
             ..DELEGATIONS_FORMAT => base,
@@ -302,7 +320,7 @@ impl State {
     }
 
     /// The hash of the parts that the oldest format has.
-    fn hash_of_items(&self) -> u128 {
+    fn hash_of_oldest_parts(&self) -> u128 {
         hash_of(&(
             (self.applied, self.cluster, self.wall, self.next_ino, self.next_node),
             [
@@ -322,6 +340,7 @@ impl State {
 
     // --- lookups
 
+    /// An existing inode. The tree of a snapshot hides the inodes that are not lasting.
     pub(super) fn inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
         self.inodes.get(&ino).filter(|inode| !self.is_snapshot || inode.is_lasting()).ok_or(Refusal::NoSuchInode)
     }
@@ -353,6 +372,7 @@ impl State {
         }
     }
 
+    /// The entry with this name. The tree of a snapshot hides the names of the inodes that it hides.
     pub(super) fn dentry(&self, parent: Ino, name: &Name) -> Option<Dentry> {
         let dentry = *self.dentries.get(&(parent, name.clone()))?;
         let is_visible = !self.is_snapshot || self.inode(dentry.ino).is_ok();
@@ -370,15 +390,18 @@ impl State {
 
     /// Whether any file, orphans and snapshots included, has data in the body of this entry.
     pub fn refers_to(&self, index: LogIndex) -> bool {
-        // The trees come newest first, and a snapshot cannot refer to an entry that follows it.
-        let may_refer =
-            |tree: &&State| !tree.is_snapshot || (tree.applied > index && !bugs::is_enabled(Bug::SnapshotDataFreed));
-        self.trees().take_while(may_refer).any(|tree| tree.derived.bodies.contains_key(&index))
+        if self.derived.bodies.contains_key(&index) {
+            return true;
+        }
+        // A deliberate bug for the simulation: data that only a snapshot has is freed.
+        !bugs::is_enabled(Bug::SnapshotDataFreed) && self.is_in_snapshot(index)
     }
 
-    /// About how many bytes of this body files use, in the newest tree that refers to the body.
+    /// About how many bytes of this body files use, in the newest tree that refers to the body. The trees are the live
+    /// tree and those of the snapshots.
     pub fn used_bytes(&self, index: LogIndex) -> u64 {
         let used = self.trees().find_map(|tree| tree.derived.bodies.get(&index).copied());
+        // Bytes that several files share count once for each file, so the sum can exceed the size of any body.
         used.unwrap_or(0).min(BODY_BYTES_MAX as u64)
     }
 
@@ -401,6 +424,7 @@ impl State {
         derived
     }
 
+    /// Count the *total* of each directory: the names and bytes below it, which quotas limit.
     fn count_totals(&self) -> Totals {
         Totals::count(self.dentries.iter().filter_map(|((directory, _), dentry)| {
             let ino = dentry.ino;
@@ -417,7 +441,7 @@ impl State {
 
     // --- changes of one item
 
-    /// Apply an entry without a command. Only the applied index changes.
+    /// Apply an entry that has no command. Only the applied index changes.
     pub fn skip(&mut self, index: LogIndex) {
         self.applied = self.applied.max(index);
     }
@@ -490,7 +514,7 @@ impl State {
     /// Set the quota of a directory, or remove it with `None`.
     pub(super) fn put_quota(&mut self, ino: Ino, quota: Option<Quota>) {
         self.quotas.set(ino, quota);
-        // The totals exist only while there are quotas.
+        // Totals slow down every change, so they are kept only while there are quotas.
         if self.quotas.len() == 0 {
             self.derived.totals = None;
         } else if self.derived.totals.is_none() {
@@ -516,7 +540,8 @@ impl State {
         ClusterTime(session.last_seen.0.saturating_add(self.lifetime(id).unwrap_or(SESSION_TTL_NS)))
     }
 
-    /// The lifetime that a session has chosen, for itself or for its delegation, in nanoseconds.
+    /// How long a session may be silent, in nanoseconds: the lifetime that it has chosen for itself, or else that of
+    /// its delegation. `None` if the session has neither, and so has the default lifetime.
     pub fn lifetime(&self, id: SessionId) -> Option<u64> {
         self.lifetimes.get(&id).copied().or_else(|| Some(self.delegations.active.get(&id)?.lifetime_ns))
     }
@@ -524,7 +549,8 @@ impl State {
     /// Begin or change the delegation of a session, or end it with `None`.
     pub(super) fn put_delegation(&mut self, id: SessionId, delegation: Option<Delegation>) {
         let Some(session) = self.sessions.get(&id) else { return };
-        // A delegation has its own lifetime, so the deadline of the session may change.
+        // A delegation has its own lifetime, so the deadline of the session may change. The old deadline leaves the
+        // index here, and the new one is inserted at the end.
         self.derived.session_deadlines.remove(&(self.deadline_of(id, session), id));
 
         let Delegations { active, shares, .. } = &mut self.delegations;
@@ -532,6 +558,7 @@ impl State {
             active.insert(id, delegation);
         } else if active.contains(&id) {
             active.remove(&id);
+            // `shares` says which inodes belong to which delegation. Keep only the items of other sessions.
             let old_shares = std::mem::take(shares);
             let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
             shares.extend(of_others.map(|(key, share)| (*key, *share)));
@@ -578,6 +605,7 @@ pub(super) fn root() -> Inode {
         btime: Timestamp::default(),
         version: LogIndex(0),
         change: LogIndex(0),
+        // No session has created the root, and no session has the id 0.
         creator: SessionId(0),
         xattr_bytes: 0,
         rare: Rare::default(),

@@ -1,4 +1,5 @@
-//! How the tree of a snapshot is exported: as its differences from the next newer tree.
+//! How the tree of a snapshot is *exported*, which means stored in a Raft snapshot: as its differences from the next
+//! newer tree. That is the tree of the following snapshot, or the live tree.
 //!
 //! For example, one file was deleted since the newest snapshot. The export of that snapshot contains only the inode,
 //! the dentry and the extents of the file, and the old inode of its directory. An import clones the live tree and
@@ -11,7 +12,8 @@ use crate::{Ino, Name, Quota};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One difference: a key, and its value in the older tree. `None` means that the older tree lacks the key.
+/// One difference: a key in one of the state's maps, and its value in the older tree. `None` means that the older tree
+/// lacks the key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Older {
     Inode(Ino, Option<Inode>),
@@ -19,7 +21,7 @@ pub enum Older {
     Extent((Ino, u64), Option<Extent>),
     Xattr((Ino, Bytes), Option<Bytes>),
     Quota(Ino, Option<Quota>),
-    /// Since format 12.
+    /// An item of `State::corrections`, which keep the fingerprints of defragmented files. Since format 12.
     Correction(Ino, Option<u128>),
 }
 
@@ -38,6 +40,7 @@ impl Older {
 impl State {
     /// The differences that turn the tree `newer` into this tree.
     pub(super) fn older_than<'a>(&'a self, newer: &'a State) -> impl Iterator<Item = Older> {
+        // Each item of these iterators is a key, its value in this tree, and its value in the newer tree.
         let inodes = self.inodes.verified_diff(&newer.inodes);
         let dentries = || self.dentries.verified_diff(&newer.dentries);
         let extents = self.extents.verified_diff(&newer.extents);
@@ -45,8 +48,10 @@ impl State {
         let quotas = self.quotas.verified_diff(&newer.quotas);
         let corrections = self.corrections.verified_diff(&newer.corrections);
 
-        // All differing dentries are removed before any is added. After an exchange of entries, a cookie belongs to
-        // another name, and a later removal would delete that name from the index of cookies.
+        // All differing dentries are removed before any is added, because the import also maintains an index of the
+        // names by *cookie*, their position in the directory. After two directories have exchanged their entries, one
+        // cookie can belong to different names in the two trees. If the old name were added first, the removal of the
+        // new name would delete the old name from that index.
         let removed_dentries = dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None)));
         let added_dentries =
             dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old))));
@@ -61,8 +66,8 @@ impl State {
             .chain(corrections.map(|(ino, old, _)| Older::Correction(*ino, old.copied())))
     }
 
-    /// Apply one difference to the tree of a snapshot. Inodes and quotas are set directly, because a snapshot has
-    /// neither indexes of deadlines nor totals to update.
+    /// Apply one difference to the tree of a snapshot. Dentries and extents go through the functions that also update
+    /// their indexes. The other maps are set directly, because a snapshot has no indexes for them.
     pub(super) fn put_older(&mut self, item: Older) {
         match item {
             Older::Inode(ino, inode) => self.inodes.set(ino, inode),

@@ -1,8 +1,11 @@
 //! The records that help mounts through outages. Since format 13.
 //!
-//! For example, a mount is cut off from the cluster. Its session gets *courtesy*: it lives on while nobody needs what
-//! it holds (`commands/courtesy.rs`). If the session expires after all, its replies are kept, so that the returning
-//! mount learns which of its requests were executed.
+//! For example, a mount is cut off from the cluster for longer than the lifetime of its session. The session then gets
+//! *courtesy*: it lives on while no other client needs its locks or its borrowed inodes (`commands/courtesy.rs`). If
+//! the session expires after all, its replies are kept, so that the returning mount learns which of its requests were
+//! executed.
+//!
+//! The cluster can tell a mount from other clients because a mount *registers*, with the command `RegisterMount`.
 
 use super::hashed_map::HashedMap;
 use super::records::Session;
@@ -13,11 +16,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Outages {
     /// For the session of each registered mount, whether it gets courtesy.
     pub courtesies: HashedMap<SessionId, Courtesy>,
-    /// How each registered mount has described itself.
+    /// The release and the options of each registered mount.
     pub mounts: HashedMap<SessionId, MountProfile>,
-    /// The latest sessions of mounts that have expired. Their replies are kept.
+    /// The sessions of mounts that have expired most recently. The replies of these sessions are kept.
     pub ended: HashedMap<SessionId, Session>,
-    /// The programs that mounts have fenced or restarted, by the entry of the report and the position in the report.
+    /// The programs that mounts have fenced or restarted. A mount reports several programs in one entry, so the key is
+    /// the index of that entry, and the position of the program in the report.
     pub incidents: HashedMap<(LogIndex, u32), Incident>,
 }
 
@@ -30,7 +34,7 @@ pub enum Courtesy {
 }
 
 impl Outages {
-    /// The contribution to the hash of the state.
+    /// What these maps contribute to the hash of the state: for each, the number of its items and their hash.
     pub fn digests(&self) -> [(u64, u128); 4] {
         [self.courtesies.digest(), self.mounts.digest(), self.ended.digest(), self.incidents.digest()]
     }

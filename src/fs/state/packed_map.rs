@@ -1,8 +1,9 @@
 //! A persistent ordered map for millions of small items.
 //!
-//! A node of an [`OrdMap`] has a fixed capacity, and ascending keys leave every node half empty. Inode numbers, cookies
-//! and log indexes all ascend. So this map stores neighbouring items together in a *run*, whose capacity follows its
-//! length, and only the runs are in an `OrdMap`. Sorted items are loaded without a search for each one.
+//! An [`OrdMap`] alone would waste memory here. It is a B-tree whose nodes have a fixed capacity, and ascending keys
+//! leave every node half empty. Inode numbers, cookies (positions in a directory) and log indexes all ascend. So this
+//! map stores neighbouring items together in a *run*, a sorted vector whose capacity follows its length, and only the
+//! runs are in an `OrdMap`. Runs also let the map load sorted items without a search for each one.
 //!
 //! Decision: short runs are not merged. A run with one item takes about as much memory as an item in the emptiest node
 //! of an `OrdMap`. Cost: after most items were removed, the remaining ones take more memory until the next start.
@@ -54,6 +55,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
 
     /// The items in a range of keys, in order.
     pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        // The first run may begin below the range, so the search begins at that run's own key.
         let first = match range.start_bound() {
             Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(first, _)| Included(first)),
             Unbounded => Unbounded,
@@ -66,6 +68,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let run_key = match self.run_of(&key) {
             Some((run_key, _)) => run_key.clone(),
+            // The key is below all runs, so the item will begin the first run.
             None => self.lower_first_key(key.clone()),
         };
         let run = self.runs.get_mut(&run_key)?;
@@ -128,8 +131,10 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         }
     }
 
-    /// The run to which a key belongs, with the key of that run. `None` if the key is below all runs. The last run is
-    /// tried first: new items are usually there, a small map has no other run, and a search allocates.
+    /// The run to which a key belongs, with the key of that run. `None` if the key is below all runs.
+    ///
+    /// The last run is tried first, because a search of the `OrdMap` allocates memory. New items usually belong to the
+    /// last run, and a small map has no other.
     fn run_of(&self, key: &K) -> Option<(&K, &Run<K, V>)> {
         match self.runs.get_max()? {
             (first, run) if first <= key => Some((first, run)),
@@ -163,9 +168,10 @@ impl<K: Ord + Clone, V: Clone + Eq> PackedMap<K, V> {
         differing(self.unshared(other, from.clone()), other.unshared(self, from))
     }
 
-    /// The items in those runs of this map that `other` does not have in the same form, from a key on.
+    /// The items in those runs of this map that `other` lacks or has changed, from a key on.
     fn unshared<'a>(&'a self, other: &'a Self, from: Option<K>) -> impl Iterator<Item = (&'a K, &'a V)> {
         let range = (from.map_or(Unbounded, Included), Unbounded);
+        // The difference leads from this map to `other`: a removed run is only here, and an added run only there.
         let items = self.runs.diff(&other.runs).flat_map(move |difference| match difference {
             DiffItem::Remove(_, run) | DiffItem::Update { old: (_, run), .. } => within(run, &range),
             DiffItem::Add(..) => &[],
@@ -213,11 +219,13 @@ fn writable<K: Clone, V: Clone>(run: &mut Run<K, V>) -> &mut Vec<(K, V)> {
 /// different sizes leave gaps in the heap.
 fn writable_with_space<K: Clone, V: Clone>(run: &mut Run<K, V>, more: usize) -> &mut Vec<(K, V)> {
     let capacity = run.len().saturating_add(more).next_power_of_two();
-    if run.capacity() != capacity || Arc::get_mut(run).is_none() {
+    let is_shared = Arc::get_mut(run).is_none();
+    if is_shared || run.capacity() != capacity {
         let mut copy = Vec::with_capacity(capacity);
         copy.extend_from_slice(run);
         *run = Arc::new(copy);
     }
+    // The run is no longer shared, so this call copies nothing.
     Arc::make_mut(run)
 }
 

@@ -49,9 +49,9 @@ pub struct Session {
     pub(crate) label: Arc<str>,
     /// The cluster time of the last request that has renewed the session.
     pub(crate) last_seen: ClusterTime,
-    /// The client needs no reply with a lower sequence number.
+    /// The lowest sequence number whose reply the client may still need.
     pub(crate) first_outstanding: Sequence,
-    /// The number of replies that are kept for the session.
+    /// How many replies the state keeps for the session, in case the client repeats a request.
     pub(crate) kept: u32,
 }
 
@@ -60,8 +60,9 @@ pub struct Session {
 pub struct NodeRecord {
     /// Whether the node is a member. If not, only its id has been allocated.
     pub(crate) member: bool,
-    /// The last known start.
+    /// The last known start of the node's process.
     pub(crate) start: Option<NodeStart>,
-    /// The node's log is known to be durable up to here.
+    /// The node's log is known to be durable up to here. A node that starts with a shorter log has lost entries, and is
+    /// rejected.
     pub(crate) holds: LogIndex,
 }

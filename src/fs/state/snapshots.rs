@@ -1,8 +1,11 @@
 //! The list of snapshots, and their schedules.
 //!
 //! A snapshot is a [`SnapshotRecord`] and a tree: a clone of the state without its sessions, locks and nodes. The clone
-//! shares all unchanged items with the live state. The type parameter `Tree` is always `State`, which this file
-//! therefore need not import.
+//! shares all unchanged items with the live state. A *schedule* takes snapshots at an interval, and keeps a fixed
+//! number of them. When memory or disks are short, the cluster may delete scheduled snapshots early, but never manual
+//! ones.
+//!
+//! The type parameter `Tree` is always `State`. It is a parameter only so that this file need not import `State`.
 
 use super::hash::hash_of;
 use super::hashed_map::HashedMap;
@@ -18,6 +21,7 @@ pub(crate) struct Snapshots<Tree> {
     list: Arc<Vec<Snapshot<Tree>>>,
     /// The sum of the hashes of the records in the list.
     hash: u128,
+    /// The schedules, by name.
     pub schedules: HashedMap<Name, Schedule>,
     pub counters: Counters,
     /// When scheduled snapshots were last deleted to make room.
@@ -27,11 +31,12 @@ pub(crate) struct Snapshots<Tree> {
 /// The numbers that belong to all snapshots together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// Where the search for the number of the next snapshot begins.
+    /// The next snapshot gets the first free [number](SnapshotRecord::number) from this one on.
     pub(crate) next_number: u32,
     /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied between files while there were snapshots. The estimate of their memory needs this.
+    /// How many extents were copied between files while there were snapshots. Such a copy makes snapshots take more
+    /// memory even if the copy is deleted again, so the estimate of their memory needs this count.
     pub(crate) shared_extents: u64,
 }
 
@@ -39,8 +44,9 @@ pub struct Counters {
 pub(crate) struct Snapshot<Tree> {
     pub record: SnapshotRecord,
     pub tree: Arc<Tree>,
-    /// Caches the *charge*: the estimated memory that this snapshot takes beyond the next newer snapshot. Clones of the
-    /// state share the cell, so a snapshot must get a new cell whenever its successor changes.
+    /// Caches the *charge*: the estimated memory that this snapshot takes beyond its successor, the next newer
+    /// snapshot. So the cached value is wrong once the successor changes. The cell is then replaced and not cleared,
+    /// because clones of the state share it, and may still have the old successor.
     pub charge: Arc<OnceLock<u64>>,
 }
 
@@ -50,7 +56,7 @@ pub struct SnapshotRecord {
     pub(crate) name: Name,
     /// The schedule that has taken the snapshot. `None` for a manual snapshot.
     pub(crate) schedule: Option<Name>,
-    /// Identifies the snapshot in the numbers of its inodes.
+    /// Identifies the snapshot. The number of each inode in the snapshot contains this number.
     pub(crate) number: u32,
     /// The entry that has taken the snapshot. `cluster` and `clock` are the times of that entry.
     pub(crate) index: LogIndex,
@@ -76,6 +82,7 @@ impl Default for Counters {
 }
 
 impl<Tree: Clone> Snapshots<Tree> {
+    /// All snapshots, oldest first.
     pub fn all(&self) -> &[Snapshot<Tree>] {
         &self.list
     }
@@ -88,7 +95,7 @@ impl<Tree: Clone> Snapshots<Tree> {
     pub fn push(&mut self, record: SnapshotRecord, tree: Tree) {
         self.hash = self.hash.wrapping_add(hash_of(&record));
         let list = Arc::make_mut(&mut self.list);
-        // The last snapshot gets a successor. In a clone of the state, which shares the cell, it may get another one.
+        // The snapshot that was the newest gets a successor, so it needs a new cell for its charge.
         if let Some(older) = list.last_mut() {
             older.charge = Arc::default();
         }
@@ -100,7 +107,7 @@ impl<Tree: Clone> Snapshots<Tree> {
         for snapshot in self.list.iter() {
             if is_removed(&snapshot.record) {
                 self.hash = self.hash.wrapping_sub(hash_of(&snapshot.record));
-                // The previous snapshot gets another successor.
+                // The previous snapshot gets another successor, so it needs a new cell for its charge.
                 if let Some(older) = kept.last_mut() {
                     older.charge = Arc::default();
                 }
@@ -130,9 +137,10 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.remove(|record| record.is_expendable(spared) && record.index <= through);
     }
 
-    /// Remove the oldest snapshots of a schedule, so that its next snapshot does not exceed the number that it keeps.
+    /// Make room for the next snapshot of a schedule: remove its oldest snapshots, until it has one fewer than it
+    /// keeps.
     pub fn rotate(&mut self, schedule: &Name) {
-        let keep = self.schedules.get(schedule).map_or(u32::MAX, |found| found.keep);
+        let Some(&Schedule { keep, .. }) = self.schedules.get(schedule) else { return };
         let is_own = |record: &SnapshotRecord| record.schedule.as_ref() == Some(schedule);
         let staying = keep.saturating_sub(1) as usize;
         let newest_to_remove = self.records().filter(|record| is_own(record)).nth_back(staying);
@@ -141,7 +149,7 @@ impl<Tree: Clone> Snapshots<Tree> {
         }
     }
 
-    /// Count extents that a copy has shared between files.
+    /// Add to [`Counters::shared_extents`] that so many extents were copied from one file to another.
     pub fn note_shared(&mut self, extents: usize) {
         if !self.list.is_empty() {
             self.counters.shared_extents = self.counters.shared_extents.saturating_add(extents as u64);

@@ -1,18 +1,23 @@
 //! The times that changes give to files.
 //!
-//! The times come from the leader's clock, which may be wrong, and may be corrected. For example, a leader's clock is
-//! an hour ahead, and is then set back. Later changes get the correct mtime again.
+//! Each entry carries a reading of the leader's clock. From these readings the state computes its *wall time*, which
+//! becomes the mtime and the ctime of the files that the entry changes.
 //!
-//! Decision: the ctime of an inode never falls, although the wall time may. Mounts of all releases find the newest
-//! attributes of an inode by its ctime, and would keep an old size for good. Cost: an inode that was changed while the
-//! clock was ahead keeps a ctime in the future.
+//! The leader's clock may be wrong, and may be corrected. For example, it is an hour ahead, and is then set back. Since
+//! [`CORRECTED_CLOCK_FORMAT`], the wall time then falls too, so that later changes get the correct mtime again.
+//!
+//! Decision: the ctime of an inode never falls, although the wall time may. Of two sets of attributes for one inode,
+//! mounts of all releases keep the one with the later ctime. If the ctime fell, they would ignore the newer attributes,
+//! and keep an old size for good. Cost: an inode that was changed while the clock was ahead keeps a ctime in the
+//! future.
 
 use super::{Entry, State};
 use crate::{CORRECTED_CLOCK_FORMAT, Timestamp};
 
 impl State {
-    /// The wall time of the next change, if the leader's clock shows `clock`. The wall time strictly rises, so that two
-    /// changes never have the same mtime. The exception is a clock that was set far back, which the wall time follows.
+    /// The wall time of the next change, if the leader's clock shows `clock`. The wall time rises by at least a
+    /// nanosecond, so that two changes never have the same mtime. But if the clock was set far back, the wall time
+    /// falls with it.
     pub(crate) fn next_wall(&self, clock: Timestamp) -> Timestamp {
         if self.format >= CORRECTED_CLOCK_FORMAT && self.wall.is_far_ahead_of(clock) {
             return clock;
@@ -22,8 +27,9 @@ impl State {
 }
 
 impl Entry {
-    /// The new ctime of an inode that this entry changes. A ctime that is ahead of the wall time rises by a nanosecond.
-    /// A ctime that equals the wall time stays, because one entry may change an inode several times.
+    /// The new ctime of an inode that this entry changes, if its old ctime is `ctime`. Usually that is the entry's wall
+    /// time, also when the same entry changes the inode a second time. But an old ctime that is ahead of the wall time
+    /// must not fall, and rises by a nanosecond instead.
     pub(crate) fn next_ctime(&self, ctime: Timestamp) -> Timestamp {
         if self.format >= CORRECTED_CLOCK_FORMAT && ctime > self.wall { ctime.after(1) } else { self.wall }
     }

@@ -1,8 +1,9 @@
 //! How much is below each directory: the basis of quotas.
 //!
-//! Each name counts, so a file with three names counts three times. The total of a directory is then the sum of its
-//! entries and of the totals of its subdirectories, and a directory that is moved takes its total along. The cost of a
-//! change depends on the depth of the tree, and not on its size.
+//! The *total* of a directory is the number of names below it, and the bytes of the files with these names. A file
+//! with three names counts three times. That makes the total a plain sum of the directory's entries and of the totals
+//! of its subdirectories, and a directory that is moved takes its total along. A change updates only the directories
+//! above it, so its cost depends on the depth of the tree, and not on the size of the tree.
 
 use crate::Ino;
 use imbl::OrdMap;
@@ -42,6 +43,7 @@ pub(crate) struct Counted {
     pub(crate) directory: Ino,
     pub(crate) ino: Ino,
     pub(crate) is_directory: bool,
+    /// The bytes of data of the inode `ino`.
     pub(crate) bytes: u64,
 }
 
@@ -86,6 +88,7 @@ impl Totals {
             add_to(&mut totals, parent, total);
             match pending.get_mut(&parent) {
                 Some(count) if *count > 1 => *count = count.saturating_sub(1),
+                // This was the parent's last pending subdirectory.
                 _ => complete.push(parent),
             }
         }

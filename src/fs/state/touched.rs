@@ -1,14 +1,15 @@
 //! What a command changes, and what an answer depends on.
 //!
-//! Caches use this to find out which log entries outdate an answer. For example, a mount has cached the lookup of `/a`,
-//! which depends on the name `a` in the root, and on the inode of the file. A `Write` to the file touches that inode,
-//! and an `Unlink` touches that name, so either entry invalidates the answer. A command may touch more than it changes,
-//! but never less.
+//! Caches use this to find out which log entries outdate an answer. A command *touches* the objects (inodes and names)
+//! that it may change, and an answer *depends* on the objects from which it was computed. For example, a mount has
+//! cached the lookup of `/a`, which depends on the name `a` in the root, and on the inode of the file. A `Write` to the
+//! file touches that inode, and an `Unlink` touches that name, so either entry invalidates the answer. A command may
+//! touch more than it changes, but never less.
 //!
-//! Two rules keep the lists short:
+//! Two rules keep the lists of objects short:
 //!
-//! * An answer about an inode also depends on the inode's names. So a command that knows only a name, such as `Put`,
-//!   touches that name, and need not know the number of the inode at the name.
+//! * An answer about an inode also depends on the inode's names. So a command that changes a file by its name, as `Put`
+//!   does, touches only that name, and need not know the number of the inode at the name.
 //! * A command that touches a name also touches its directory. So an answer about a file with many names lists only the
 //!   first names, and the directories of the others.
 
@@ -34,7 +35,8 @@ pub enum Object {
 pub(crate) const SNAPSHOTS: Object = Object::Inode(Ino::SNAPSHOTS);
 
 impl Command {
-    /// What this command touches. `None`: it depends on the state to which the command is applied ([`State::touched`]).
+    /// What this command touches. `None` if the command alone does not tell, as for the end of a session. Then
+    /// [`State::touched`] has the answer.
     pub fn touched(&self) -> Option<Vec<Object>> {
         let description = self.describe();
         let mut objects = Vec::new();
@@ -46,8 +48,10 @@ impl Command {
                 Operand::Name(parent, name) => {
                     objects.extend([Object::Inode(parent), Object::Name(parent, name.clone())])
                 }
+                // A deliberate bug for the simulation: a cached "no such name" survives the delegation of a directory.
                 Operand::Granted(ino) if bugs::is_enabled(Bug::GrantWithoutMarker) => objects.push(Object::Inode(ino)),
                 Operand::Granted(ino) => objects.extend([Object::Inode(ino), missing_names(ino)]),
+                // The command changes nothing of these that a cache may keep.
                 Operand::Read(_) | Operand::CheckedName(..) | Operand::Mentioned(_) => {}
             }
         }
@@ -57,8 +61,11 @@ impl Command {
 }
 
 /// The object that stands for all names that a directory does not have. A cached "no such name" depends on this object.
-/// Only grants touch it, because the holder may then create any name without an entry. It is encoded as an inode whose
-/// number has the top bit set, so earlier releases take it for an inode.
+///
+/// Only the grant of a delegation touches this object. A mount that has borrowed the directory may create any name
+/// there before the log has an entry for the name, so no other cache may go on saying that a name is missing.
+///
+/// The object is encoded as an inode whose number has the top bit set, so that earlier releases can decode it.
 fn missing_names(directory: Ino) -> Object {
     Object::Inode(Ino(directory.0 | 1 << 63))
 }
@@ -78,16 +85,18 @@ impl State {
                 at_most(limit, self.touched_by_exchange(*directory, *inner))
             }
             Command::Restore(RestoreStep::Merge { directory, name, inner, only_adds, .. }) => {
+                // The plan says which names the merge would move. Without a plan, the merge is refused.
                 let plan = self.plan_merge(*directory, name, *inner, *only_adds);
                 at_most(limit, plan.iter().flat_map(|plan| plan.touched()))
             }
             Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),
             Command::EndSession { session, .. } => at_most(limit, self.touched_by_end(*session)),
-            other => at_most(limit, other.touched().into_iter().flatten()),
+            other => at_most(limit, other.touched().unwrap_or_default().into_iter()),
         }
     }
 
-    /// What the end of a session touches: its ephemeral files, and the orphans that it holds.
+    /// What the end of a session touches: its ephemeral files, and the orphans that it may have open. Both may be
+    /// deleted.
     fn touched_by_end(&self, session: SessionId) -> impl Iterator<Item = Object> + '_ {
         let ephemerals = self.derived.ephemerals_of(session).flat_map(|ino| self.touched_by_removal(ino));
         let orphans = self.holds_of(session).map(Object::Inode);
@@ -136,6 +145,7 @@ impl State {
                 | Query::EmptyBlock { ino, .. },
                 Ok(_),
             ) => self.add_inode(*ino, &mut found)?,
+            // All other queries and refusals are not cached.
             _ => return None,
         }
         Some(found)
@@ -168,12 +178,13 @@ pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -
 }
 
 /// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with
-/// a lock.
+/// a lock. That can happen only to the *virtual* attributes `user.keelfs.*`, which are computed when they are read.
 fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
     let Some(short_name) = syntax::virtual_name(name) else { return false };
     match Virtual::named(short_name) {
         Some(Virtual::Version) => false,
-        // A remaining time falls. But an inode without a deadline gets one only from a command.
+        // The remaining time to live falls by itself. But the refusal for an inode without a deadline stays true until
+        // a command sets a deadline.
         Some(Virtual::Ttl) => answer.is_ok(),
         _ => true,
     }
@@ -183,6 +194,7 @@ impl Attributes {
     /// What these attributes depend on if they were found at this name. `None`: the inode may have other names.
     pub fn dependencies_at(&self, parent: Ino, name: &Name) -> Option<[Object; 2]> {
         if self.ino.snapshot().is_some() {
+            // The only dependency is repeated, to fill the array.
             return Some([SNAPSHOTS; 2]);
         }
         let has_one_name = self.kind == FileKind::Directory || self.nlink == 1;

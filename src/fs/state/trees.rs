@@ -12,20 +12,24 @@ use crate::{Ino, LogIndex, Refusal};
 pub(crate) type Snapshot = snapshots::Snapshot<State>;
 
 impl State {
-    /// The hash of all that a snapshot contains.
+    /// The hash of all the maps that the tree of a snapshot has. A snapshot records this hash when it is taken, so that
+    /// the tree can be verified later.
     pub(crate) fn tree_hash(&self) -> u128 {
         let State { inodes, dentries, extents, xattrs, quotas, .. } = self;
         let digests = [inodes.digest(), dentries.digest(), extents.digest(), xattrs.digest(), quotas.digest()];
         self.with_corrections(hash_of(&digests))
     }
 
-    /// The hash of what users can see of a tree. Extents are left out: a change of the content also changes the inode,
-    /// and only a rewrite, which users cannot see, changes extents alone.
+    /// The hash of what users can see of a tree. A schedule takes no snapshot while this hash stays the same.
+    ///
+    /// Extents are left out, because defragmentation changes them without any visible effect. A change of a file's
+    /// content still changes the hash, because it also changes the inode.
     pub(crate) fn visible_hash(&self) -> u128 {
         hash_of(&[self.inodes.digest(), self.dentries.digest(), self.xattrs.digest(), self.quotas.digest()])
     }
 
-    /// A clone of this tree for the snapshot with this record. It has only the maps and indexes that describe files.
+    /// A clone of this tree for the snapshot with this record. The clone has only the maps and indexes that describe
+    /// files, and takes its log index and its times from the record.
     pub(crate) fn frozen(&self, record: &SnapshotRecord) -> State {
         let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, .. } =
             self.clone();
@@ -47,11 +51,13 @@ impl State {
             derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
             ..State::without_root()
         };
+        // The estimate of a snapshot's memory compares this counter with that of the next newer tree.
         tree.snapshots.counters.shared_extents = record.shared_extents;
         tree
     }
 
-    /// The tree that an inode is in: this one, or that of a snapshot.
+    /// The tree that an inode is in. The number of an inode in a snapshot contains the number of that snapshot. All
+    /// other inodes are in this tree.
     pub(crate) fn tree_of(&self, ino: Ino) -> Result<&State, Refusal> {
         let Some(number) = ino.snapshot() else { return Ok(self) };
         let found = self.snapshots.all().iter().find(|snapshot| snapshot.record.number == number);
@@ -65,13 +71,16 @@ impl State {
 
     /// Whether a snapshot has data in the body of this entry.
     pub(crate) fn is_in_snapshot(&self, index: LogIndex) -> bool {
-        let snapshots = self.trees().skip(1);
-        let mut taken_later = snapshots.take_while(|tree| tree.applied > index);
+        let newest_first = self.snapshots.all().iter().rev().map(|snapshot| &snapshot.tree);
+        // Only a snapshot that was taken after the entry can use its body.
+        let mut taken_later = newest_first.take_while(|tree| tree.applied > index);
         taken_later.any(|tree| tree.derived.bodies.contains_key(&index))
     }
 
-    /// Each snapshot with the next newer tree, from the newest to the oldest.
+    /// Each snapshot with the next newer tree, from the newest to the oldest. The first pair is the newest snapshot
+    /// and the live tree.
     pub(crate) fn with_newer_trees(&self) -> impl Iterator<Item = (&Snapshot, &State)> {
+        // `trees` begins with the live tree, so it is one step behind the snapshots.
         self.snapshots.all().iter().rev().zip(self.trees())
     }
 }

@@ -2,12 +2,16 @@
 //!
 //! For example, owner A holds bytes 0 to 99 exclusively, and B waits for bytes 40 to 49. When A unlocks bytes 30 to 59,
 //! its lock is split into two ranges, and [`InodeLocks::grant_waiters`] gives B its lock.
+//!
+//! There are two *families* of locks, which never conflict with each other: POSIX locks (`fcntl(2)`), and flocks
+//! (`flock(2)`). Ranges include their end. The `generation` of a lock is its fencing token.
 
 use crate::{Broken, LockHolder, LockMode, LockOwner, LockRange, SessionId, ensure};
 use keelfs_base::limits::LOCKS_PER_INODE_MAX;
 use serde::{Deserialize, Serialize};
 
-/// Weight of a waiter towards [`LOCKS_PER_INODE_MAX`]: its grant may split one held range into three.
+/// A waiter counts as so many locks towards [`LOCKS_PER_INODE_MAX`]. Its grant may split one held range of its owner
+/// into three, which adds two locks, and a grant must not fail for lack of space.
 const WAITER_WEIGHT: usize = 2;
 
 /// An owner within a session. Two owners of the same session conflict like owners of different sessions.
@@ -30,7 +34,7 @@ pub struct HeldLock {
     pub generation: u64,
 }
 
-/// The locks of one inode.
+/// The locks of one inode. [`InodeLocks::check`] verifies these invariants:
 ///
 /// L1  Every range starts at or before its end. No lock is held or waited for in mode `Unlock`. A flock covers the
 ///     whole file.
@@ -62,7 +66,7 @@ impl InodeLocks {
         &self.waiting
     }
 
-    /// The first held lock, by start, that conflicts with this request.
+    /// The held lock with the lowest start that conflicts with this request.
     pub fn conflict(&self, request: &LockHolder) -> Option<&HeldLock> {
         self.held.iter().find(|held| conflicts(&held.lock, request))
     }
@@ -81,7 +85,8 @@ impl InodeLocks {
         self.weight() >= LOCKS_PER_INODE_MAX && self.held.iter().any(would_split)
     }
 
-    /// Append a request to the queue. The owner of a flock loses it while it waits for another mode.
+    /// Append a request to the queue. If the owner already holds a flock, it loses that lock while it waits for the
+    /// other mode.
     pub fn queue(&mut self, request: &LockHolder) {
         if matches!(request.owner, LockOwner::Flock(_)) {
             self.clear(request);
@@ -101,9 +106,9 @@ impl InodeLocks {
         self.waiting.retain(|waiter| Claimant::of(waiter) != claimant || waiter.range != range);
     }
 
-    /// Release all locks of an owner. This also cancels the requests of a flock owner, because its last descriptor was
-    /// closed. The requests of a POSIX owner remain, because another thread of the process may be waiting on another
-    /// descriptor.
+    /// Release all locks of an owner that has closed the file. This also cancels the requests of a flock owner, because
+    /// its last descriptor was closed. The requests of a POSIX owner remain, because another thread of the process may
+    /// be waiting on another descriptor.
     pub fn release(&mut self, claimant: Claimant) {
         self.held.retain(|held| Claimant::of(&held.lock) != claimant);
         if matches!(claimant.owner, LockOwner::Flock(_)) {
@@ -132,10 +137,10 @@ impl InodeLocks {
                 return None;
             }
             newest = newest.max(held.generation);
-            match held.lock.range.end.checked_add(1) {
-                Some(after) if after <= range.end => first_uncovered = after,
-                _ => return Some(newest),
+            if held.lock.range.end >= range.end {
+                return Some(newest);
             }
+            first_uncovered = held.lock.range.end.saturating_add(1);
         }
         None
     }
@@ -153,9 +158,10 @@ impl InodeLocks {
 
     /// The owners of conflicting locks and of conflicting earlier waiters, for a request at this position of the queue.
     ///
-    /// The search goes backwards through the queue, and stops at an exclusive waiter whose range contains that of the
-    /// request. Every remaining blocker also blocks that waiter, or is its owner, so a search for deadlocks still finds
-    /// it.
+    /// The list is for the detection of deadlocks, which also follows the blockers of each blocker. So the list may
+    /// omit owners that this detection reaches anyway. The search goes backwards through the queue, and stops at an
+    /// exclusive waiter whose range contains that of the request: each remaining blocker of the request either blocks
+    /// that waiter too, or is that waiter's own owner.
     fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
         let earlier_waiters = self.waiting.iter().take(position).rev();
@@ -175,7 +181,8 @@ impl InodeLocks {
         self.held.len().saturating_add(self.waiting.len().saturating_mul(WAITER_WEIGHT))
     }
 
-    /// Grant all requests that are not blocked, in order. Every change must end with this call, which restores L4.
+    /// Grant all requests that are not blocked, in order. Every change must end with this call, so that every remaining
+    /// waiter is blocked (L4). `next_token` is as for [`InodeLocks::grant`].
     pub fn grant_waiters(&mut self, next_token: u64) {
         let mut position = 0;
         while let Some(waiter) = self.waiting.get(position).copied() {
@@ -185,8 +192,9 @@ impl InodeLocks {
             }
             self.waiting.remove(position);
 
-            // A grant that turns an exclusive range of its owner into a shared one may unblock earlier shared waiters,
-            // so the search restarts at the first of them. All other effects of a grant can only block more.
+            // Usually a grant can only block more waiters, so the search continues at this position. But a grant that
+            // turns an exclusive range of its owner into a shared one may unblock earlier shared waiters. Then the
+            // search goes back to the first of those.
             if self.would_downgrade(&waiter) {
                 let exclusive = LockHolder { mode: LockMode::Exclusive, ..waiter };
                 let may_be_freed =
@@ -209,7 +217,8 @@ impl InodeLocks {
     }
 
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same
-    /// mode. Returns the generation of the grant, which is at least `next_token` for an exclusive one.
+    /// mode. Returns the fencing token of the grant. An exclusive grant gets a new token, which is at least
+    /// `next_token`. A shared grant gets the token of the inode's last exclusive grant.
     pub fn grant(&mut self, request: &LockHolder, next_token: u64) -> u64 {
         if request.mode == LockMode::Exclusive {
             self.generation = self.generation.saturating_add(1).max(next_token);
@@ -238,7 +247,8 @@ impl InodeLocks {
         }
         self.held = others;
         for held in own {
-            for range in remainder(held.lock.range, request.range).into_iter().flatten() {
+            let parts = remainder(held.lock.range, request.range);
+            for range in parts.into_iter().flatten() {
                 self.insert(HeldLock { lock: LockHolder { range, ..held.lock }, ..held });
             }
         }
@@ -293,8 +303,8 @@ pub fn conflicts(a: &LockHolder, b: &LockHolder) -> bool {
 /// Whether such a lock can be held or waited for.
 pub fn is_valid(lock: &LockHolder) -> bool {
     let whole = LockRange { start: 0, end: u64::MAX };
-    let fits = matches!(lock.owner, LockOwner::Posix(_)) || lock.range == whole;
-    lock.range.start <= lock.range.end && lock.mode != LockMode::Unlock && fits
+    let suits_family = matches!(lock.owner, LockOwner::Posix(_)) || lock.range == whole;
+    lock.range.start <= lock.range.end && lock.mode != LockMode::Unlock && suits_family
 }
 
 fn should_be_merged(a: &LockHolder, b: &LockHolder) -> bool {
@@ -328,7 +338,7 @@ fn hull(a: LockRange, b: LockRange) -> LockRange {
     LockRange { start: a.start.min(b.start), end: a.end.max(b.end) }
 }
 
-/// What remains of a range, before and after the removed one, which overlaps it.
+/// What remains of `range` after `removed`, which overlaps it, is cut out: the part before and the part after, if any.
 fn remainder(range: LockRange, removed: LockRange) -> [Option<LockRange>; 2] {
     let before = removed.start.checked_sub(1).filter(|end| range.start <= *end);
     let after = removed.end.checked_add(1).filter(|start| *start <= range.end);

@@ -1,8 +1,9 @@
 //! Replicated advisory locks: `flock(2)`, `fcntl(2)` record locks and open file description locks, over all inodes.
 //!
-//! A lock belongs to an owner within a session, covers a range of one inode, and is shared or exclusive. The two
-//! families (POSIX and flock) never conflict. A request that conflicts is refused or queued. A command that releases a
-//! lock also grants the queued requests that it unblocks, in order, so every replica grants the same ones.
+//! A lock belongs to an *owner* within a session: a process, or an open file. It covers a range of one inode, and is
+//! shared or exclusive. The two families (POSIX and flock) never conflict. A request that conflicts is refused or
+//! queued. A command that releases a lock also grants the queued requests that it unblocks, in order, so every replica
+//! grants the same ones.
 //!
 //! Deliberately absent: time. A lock ends when its owner releases it or its session ends; only sessions time out.
 //!
@@ -10,17 +11,18 @@
 //! * A new request is checked against held locks only, not against the queue, as on Linux. Only among waiters does the
 //!   earlier one go first. Otherwise a program that takes a shared lock twice, through two descriptors, would hang as
 //!   soon as a writer queues in between. Cost: readers that keep overlapping can starve a writer.
-//! * During the conversion of a flock, the old mode is kept until the new one is granted or queued, and is lost only if
-//!   the request has to wait. A refused request thus changes nothing. (`flock(2)`, section NOTES, allows the lock to be
-//!   lost in both cases.)
+//! * An owner *converts* its flock by asking for the other mode. If that request has to wait, the owner loses its old
+//!   lock meanwhile. If the request is refused, the owner keeps the old lock, so a refusal changes nothing.
+//!   (`flock(2)`, section NOTES, allows the lock to be lost in both cases.)
 //! * Deadlocks are detected among POSIX owners, over all inodes, when a request is about to wait (`fcntl(2)`, EDEADLK).
-//!   An owner is a process, so its threads are not distinguished, as on Linux. Earlier waiters block like holders,
-//!   because the queue keeps its order. A request is therefore refused if it would queue behind one that waits for the
-//!   same process. Linux lets it wait: there, the first waiter to wake up gets the lock, so only holders count.
-//! * `generation`, the fencing token of an exclusive grant, is the index of its entry, or the successor of the last
-//!   token if that is larger: one entry can grant many locks. The last token is that of the whole file system, so that
-//!   tokens also rise when another inode takes the name of a lock file. Before [`TOKENS_FORMAT`], each inode counts its
-//!   own grants. When ranges are merged, the highest generation applies.
+//!   An owner is a process, so its threads are not distinguished, as on Linux. The queue keeps its order, so a request
+//!   waits for earlier waiters as well as for holders. For example, B is queued for a lock and also waits for process
+//!   A. If A asks for that lock, it would queue behind B, and is refused. Linux would let A wait: there, the first
+//!   waiter to wake up gets the lock, so only holders count.
+//! * Each exclusive grant gets a fencing token, which the code also calls its `generation`. The token is the index of
+//!   the grant's entry. But one entry can grant many locks, so a token is always at least the previous token plus one.
+//!   All inodes share this sequence, so that tokens also rise when another inode takes the name of a lock file. Before
+//!   [`TOKENS_FORMAT`], each inode counts its own grants instead. When ranges are merged, the highest token applies.
 //! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every
 //!   change copies all of them; [`LOCKS_PER_INODE_MAX`](keelfs_base::limits::LOCKS_PER_INODE_MAX) limits that.
 
@@ -41,24 +43,25 @@ use inode::Claimant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From this format of the state on, fencing tokens rise over all inodes. They begin above all earlier counts, because
-/// each grant was requested by an entry of its own.
+/// From this format of the state on, fencing tokens follow the log index. Such a token is above all the tokens that an
+/// inode has counted before: each earlier grant was requested by an entry of its own, so no count exceeds the index.
 pub const TOKENS_FORMAT: u32 = 6;
 
 /// All locks of the file system. Cloning copies a few references.
 ///
-/// The invariants L1 to L6 are those of `InodeLocks`. In addition:
+/// The invariants L1 to L6 are those of [`InodeLocks`]. In addition:
 ///
-/// L7  `sessions` contains exactly the sessions with a lock or request on an inode, `waits` exactly the owners with a
-///     request on an inode.
+/// L7  `sessions` contains exactly the sessions with a lock or request on an inode, and `waits` exactly the owners with
+///     a request on an inode.
 /// L8  `hash` is the sum of the hashes of all inodes' locks.
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
-    /// Every inode that has a lock or once had an exclusive one.
+    /// Every inode that has a lock. An inode that once had an exclusive lock stays, for its last fencing token.
     inodes: OrdMap<Ino, Arc<InodeLocks>>,
     /// An index of the inodes on which each session holds a lock or waits for one.
     sessions: OrdSet<(SessionId, Ino)>,
-    /// An index of the inodes on which each owner waits, for the detection of deadlocks.
+    /// An index of the inodes on which each owner waits, for the detection of deadlocks. A [`Claimant`] is an owner
+    /// together with its session.
     waits: OrdSet<(Claimant, Ino)>,
     hash: u128,
     /// The fencing token of the next exclusive grant. 0 before [`TOKENS_FORMAT`].
@@ -70,7 +73,8 @@ impl Locks {
         self.next_token
     }
 
-    /// Later exclusive grants get at least this index as their token.
+    /// Later exclusive grants get at least this index as their token. The state calls this with the index of each
+    /// entry.
     pub fn raise_tokens(&mut self, index: LogIndex) {
         self.next_token = self.next_token.max(index.0);
     }
@@ -107,15 +111,18 @@ impl Locks {
     fn unlock(&mut self, ino: Ino, request: &LockHolder) -> Outcome {
         match self.get(ino) {
             None => {}
+            // Unlocking the middle of a range leaves two ranges, for which there may be no space.
             Some(locks) if locks.cannot_split(request) => return Err(Refusal::TooManyLocks),
             Some(_) => self.change(ino, |locks| locks.unlock(request)),
         }
         Ok(Reply::Done)
     }
 
-    /// [`Command::CancelLock`](crate::Command::CancelLock). Returns `Locked` if the lock was granted before, else
-    /// `Done`. This cancels all requests of the owner for the range. Other threads that wait for it find theirs
-    /// cancelled and send a new one.
+    /// [`Command::CancelLock`](crate::Command::CancelLock): stop waiting for a lock. Returns `Locked` if the
+    /// cancellation is too late because the lock was granted meanwhile, else `Done`.
+    ///
+    /// This cancels all requests of the owner for the range. If another thread of the owner waits for the same range,
+    /// it finds its request cancelled, and sends a new one.
     pub fn cancel(&mut self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Outcome {
         let range = normalized_range(owner, range)?;
         let claimant = Claimant { session, owner };
@@ -165,8 +172,8 @@ impl Locks {
         Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
     }
 
-    /// [`Query::LockStanding`](crate::Query::LockStanding). An owner that waits to convert a held lock is
-    /// `Waiting`.
+    /// [`Query::LockStanding`](crate::Query::LockStanding): whether the owner holds this range, waits for it, or
+    /// neither. An owner that holds the range and waits to change its mode is `Waiting`.
     pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStatus {
         let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
             return LockStatus::Gone;
@@ -189,7 +196,7 @@ impl Locks {
         held.any(|held| held.generation == token && held.lock.mode == LockMode::Exclusive)
     }
 
-    /// Held locks on the inode, by start.
+    /// Held locks on the inode, sorted by the starts of their ranges.
     pub fn held(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
         self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|held| held.lock))
     }
@@ -201,6 +208,7 @@ impl Locks {
 
     /// The waiting requests of a session, by inode.
     pub fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
+        // `Posix(0)` sorts before all other owners.
         let lowest_key = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
         let waits = self.waits.range(lowest_key..).take_while(|(claimant, _)| claimant.session == session);
         let inodes: BTreeSet<Ino> = waits.map(|(_, ino)| *ino).collect();
@@ -215,7 +223,7 @@ impl Locks {
         self.sessions.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
     }
 
-    /// All inodes from this number on with locks, waiters or a generation, by number.
+    /// As [`Locks::export`], but only the inodes from the number `first` on.
     pub fn from(&self, first: Ino) -> impl Iterator<Item = (Ino, &InodeLocks)> {
         self.inodes.range(first..).map(|(ino, locks)| (*ino, &**locks))
     }
@@ -225,7 +233,7 @@ impl Locks {
         self.hash
     }
 
-    /// All inodes with locks, waiters or a generation, by number.
+    /// All inodes with locks, waiters or a last fencing token, by number.
     pub fn export(&self) -> impl Iterator<Item = (Ino, &InodeLocks)> {
         self.inodes.iter().map(|(ino, locks)| (*ino, &**locks))
     }
@@ -242,6 +250,7 @@ impl Locks {
 
     /// Check L1 to L8. O(n).
     pub fn check(&self) -> Result<(), Broken> {
+        // An import checks L1 to L6 for each inode, and computes the indexes and the hash anew.
         let mut computed = Locks::default();
         for (ino, locks) in self.export() {
             computed
@@ -265,7 +274,9 @@ impl Locks {
         let result = edit(&mut after);
 
         after.grant_waiters(self.next_token);
-        if self.next_token > 0 {
+        // The next token, on any inode, must be above those that this change has granted.
+        let has_shared_token_sequence = self.next_token > 0;
+        if has_shared_token_sequence {
             self.next_token = self.next_token.max(after.generation().saturating_add(1));
         }
 
@@ -279,6 +290,7 @@ impl Locks {
         result
     }
 
+    /// Update `sessions` and `waits` after the locks of an inode have changed.
     fn reindex(&mut self, ino: Ino, before: &InodeLocks, after: &InodeLocks) {
         let old_sessions = sessions_of(before);
         let new_sessions = sessions_of(after);
@@ -328,7 +340,7 @@ impl Locks {
     }
 }
 
-/// The effective range of a request: that of a flock is the whole file.
+/// The effective range of a request. A flock always covers the whole file. A reversed range is refused.
 fn normalized_range(owner: LockOwner, range: LockRange) -> Result<LockRange, Refusal> {
     match owner {
         LockOwner::Flock(_) => Ok(LockRange { start: 0, end: u64::MAX }),
