@@ -2,7 +2,7 @@
 //! depends on them.
 //!
 //! The state counts no changes. Instead, a node reads the latest requests from its log, and [`State::activity`] sums
-//! them up by client and by path.
+//! them up by client and by path. Each sum is a [`Load`]: a number of changes, and the bytes that they have written.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -15,17 +15,25 @@ use keelfs_base::limits::{ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, ORPHANS_EXAMINED
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// In a ranking, a change counts as much as so many bytes.
+/// Loads are ranked by their bytes, and each change adds so many bytes to the rank.
 const CHANGE_BYTES: u64 = 4096;
-/// Mounts before 0.7.0 do not register, and are recognized only by this part of their label.
+/// A mount tells the cluster that it is a mount by *registering*. Mounts before 0.7.0 do not register, and are
+/// recognized only by this part of their session's label.
 const MOUNT_LABEL: &str = ", mount ";
+/// The session of the requests that nodes make themselves.
+const NO_SESSION: SessionId = SessionId(0);
+/// No inode has this number, so it has no path.
+const NO_INODE: Ino = Ino(0);
 
 impl State {
     /// Sum up requests that were made within `ns` nanoseconds.
     pub fn activity(&self, requests: &[Request], ns: u64) -> Activity {
+        // Mounts are listed even if they have changed nothing.
         let mut by_session: BTreeMap<SessionId, Load> = self.mounts().map(|id| (id, Load::default())).collect();
+        // The files without a path, such as deleted ones, are summed up under `None`.
         let mut by_path = BTreeMap::<(SessionId, Option<Bytes>), Load>::new();
         for ((session, ino), load) in loads_by_inode(requests) {
+            // `path_to` gives the root an empty path.
             let path = self.path_to(ino).map(|path| if path.is_empty() { "/".into() } else { path.into() });
             by_session.entry(session).or_default().add(load);
             by_path.entry((session, path)).or_default().add(load);
@@ -43,8 +51,9 @@ impl State {
         ClientActivity { session, label, kind: self.kind_of_client(session), load }
     }
 
-    /// The labels of the mounts that may still have a deleted file open which the filter selects. A mount holds each
-    /// deleted file until it has reported that it does not use the file.
+    /// The labels of the mounts that may still have a deleted file open which the filter selects. After a restore,
+    /// these are the mounts that may still use replaced files. A mount counts as a user of each deleted file until it
+    /// has reported that it does not use the file.
     pub fn users_of_deleted(&self, filter: &DeletedFilesFilter) -> Vec<String> {
         let is_user = |session: &SessionId| {
             let mut orphans = self.holds_of(*session).take(ORPHANS_EXAMINED_MAX);
@@ -54,15 +63,20 @@ impl State {
         users.filter_map(|session| self.session_label(session).map(String::from)).collect()
     }
 
+    /// Whether the filter selects an orphan, by the place at which the orphan had its last name.
     fn is_selected(&self, orphan: Ino, filter: &DeletedFilesFilter) -> bool {
         // The orphan, the deleted directories above it, and the first directory that still exists.
         let chain: Vec<Ino> = [orphan].into_iter().chain(self.last_parents.above(orphan)).collect();
+        // If the chain has only the orphan, its last place is unknown.
         let [.., topmost_deleted, existing] = chain[..] else { return false };
 
+        // `directories_in` selects each directory that was deleted directly in that directory, with its files.
         let topmost_is_directory = topmost_deleted != orphan || self.directory(orphan).is_ok();
         if topmost_is_directory && filter.directories_in == Some(existing) {
             return true;
         }
+
+        // `within` selects its inodes, and everything that is or was below them.
         let mut at_and_above = chain.into_iter().chain(self.derived.upwards(existing));
         at_and_above.any(|ino| filter.within.contains(&ino))
     }
@@ -79,8 +93,10 @@ impl State {
         if !has_mount_label {
             ClientKind::Other
         } else if self.format >= OUTAGES_FORMAT {
+            // The mount could have registered, so it is of an earlier release.
             ClientKind::OldMount
         } else {
+            // No mount can register in this format, so the release is unknown.
             ClientKind::UnknownMount
         }
     }
@@ -96,7 +112,7 @@ impl Load {
 /// Sum up the requests of clients by their session and their [`subject`].
 fn loads_by_inode(requests: &[Request]) -> BTreeMap<(SessionId, Ino), Load> {
     let mut loads = BTreeMap::<(SessionId, Ino), Load>::new();
-    for request in requests.iter().filter(|request| request.session != SessionId(0)) {
+    for request in requests.iter().filter(|request| request.session != NO_SESSION) {
         for command in commands_in(&request.command) {
             if let Some(ino) = subject(command) {
                 let load = Load { changes: 1, bytes: command.body_length() };
@@ -119,11 +135,12 @@ fn commands_in(command: &Command) -> Vec<&Command> {
 
 /// The file that a command changes or locks, or the directory whose entries it changes. `None` if it changes no file.
 fn subject(command: &Command) -> Option<Ino> {
-    // The contents of a transaction have no file yet. No inode has the number 0, so they count as a file without a
-    // name.
+    // `Stage` uploads contents for a transaction. They have no file yet, so they count as a file without a path.
     if matches!(command, Command::Stage { .. }) {
-        return Some(Ino(0));
+        return Some(NO_INODE);
     }
+    // The operands are the inodes and names that the command uses. Of several, the last one counts: for a rename or a
+    // copy, that is the destination.
     command.describe().operands.into_iter().rev().find_map(|operand| match operand {
         Operand::Inode(ino)
         | Operand::Name(ino, _)

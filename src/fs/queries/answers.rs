@@ -37,12 +37,14 @@ impl State {
             Query::Content { ino, offset, length } => self.content(*ino, *offset, *length).map(Answer::Content),
             Query::Seek { ino, offset, hole: false } => self.next_data(*ino, *offset).map(Answer::Offset),
             Query::Seek { ino, offset, hole: true } => {
+                // This query finds holes of any size. `EmptyBlock` finds only whole blocks without data.
                 let block_bytes = 1;
                 self.next_hole(*ino, *offset, block_bytes).map(Answer::Offset)
             }
             Query::EmptyBlock { ino, offset } => self.next_hole(*ino, *offset, HOLE_BLOCK_BYTES).map(Answer::Offset),
             Query::TestLock { ino, session, owner, range, mode } => {
                 self.inode(*ino)?;
+                // The pid only describes a lock to users, and plays no part in conflicts.
                 let request = LockHolder { session: *session, owner: *owner, range: *range, mode: *mode, pid: 0 };
                 self.locks.test(*ino, request).map(Answer::Lock)
             }
@@ -100,16 +102,20 @@ impl State {
         }
     }
 
+    /// One page of a listing. Each entry has a *cookie*, its position in the directory, and the page begins after the
+    /// cookie `after`. The answer's `end` is the cookie that the next new entry will get.
     fn read_directory(&self, ino: Ino, after: u64, limit: u32) -> Result<Answer, Refusal> {
         let end = self.directory(ino)?.cookie_next();
         let limit = (limit as usize).min(DIRECTORY_ANSWER_ENTRIES_MAX);
         let Some(first) = after.checked_add(1) else { return Ok(Answer::Directory { entries: Vec::new(), end }) };
         let cookies = self.derived.cookies.range((ino, first)..=(ino, u64::MAX));
         let entries = cookies.filter_map(|((_, cookie), name)| {
+            // The tree of a snapshot hides some inodes, such as files that expire. Their entries are skipped.
             let attributes = self.attributes(self.dentry(ino, name)?.ino).ok()?;
             Some(DirectoryEntry { name: name.clone(), cookie: *cookie, attributes })
         });
         let mut entries: Vec<_> = entries.take(limit).collect();
+        // A deliberate bug for the simulation: the entries are not in the order of their cookies.
         if bugs::is_enabled(Bug::UnorderedReaddir) {
             entries.sort_by_key(|entry| entry.attributes.btime.nanos);
         }
@@ -118,6 +124,7 @@ impl State {
 
     // --- attributes
 
+    /// The value of an extended attribute. The *virtual* attributes `user.keelfs.*` are computed, and not stored.
     fn xattr(&self, ino: Ino, name: &Bytes) -> Result<Bytes, Refusal> {
         let inode = self.inode(ino)?;
         match syntax::virtual_name(name) {
@@ -126,6 +133,7 @@ impl State {
         }
     }
 
+    /// The names of the stored attributes, each followed by a zero byte, as `listxattr(2)` returns them.
     fn list_xattrs(&self, ino: Ino) -> Result<Bytes, Refusal> {
         self.inode(ino)?;
         let names = self.xattrs_of(ino).flat_map(|(name, _)| name.iter().copied().chain([0]));
@@ -166,6 +174,7 @@ impl State {
         if offset >= size {
             return Ok(None);
         }
+        // The file has no holes, so its extents need not be visited.
         if inode.allocated() == size {
             return Ok(Some(size));
         }

@@ -2,7 +2,11 @@
 //!
 //! A client that writes behind has changes that the state lacks. For example, mount A has borrowed a file and has
 //! queued a write, and mount B asks for the size of the file. An answer from the state would be stale. So B's node
-//! first asks [`State::blockers`], recalls A's delegation, and answers when A has returned it.
+//! first asks [`State::blockers`], and *recalls* A's delegation: it asks A to send its queue and to return its inodes.
+//! The node answers when A has done so.
+//!
+//! A mount with a delegation is its *holder*. A holder that is silent beyond the lifetime of its session is *overdue*.
+//! If the session ends before the delegation is returned, the queued changes are gone, and the state records a *loss*.
 
 use crate::interface::query_description::Needs;
 use crate::state::State;
@@ -13,33 +17,38 @@ use crate::{
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// The delegations that must end before this query is answered. `holder` is the session of the client that asks;
-    /// its own delegation does not count.
-    pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
-        self.blockers_within(Ino::ROOT, query, holder)
+    /// The delegations that must end before this query is answered. `asker` is the session of the client that asks; its
+    /// own delegation does not count.
+    pub fn blockers(&self, query: &Query, asker: SessionId) -> Vec<Blocked> {
+        self.blockers_within(Ino::ROOT, query, asker)
     }
 
     /// The first of the [`State::blockers`].
-    pub fn blocks(&self, query: &Query, holder: SessionId) -> Option<Blocked> {
-        self.blockers(query, holder).first().copied()
+    pub fn blocks(&self, query: &Query, asker: SessionId) -> Option<Blocked> {
+        self.blockers(query, asker).first().copied()
     }
 
     /// As [`State::blockers`], for a client whose paths begin at the directory `root`.
-    pub(super) fn blockers_within(&self, root: Ino, query: &Query, holder: SessionId) -> Vec<Blocked> {
+    pub(super) fn blockers_within(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
         let delegations = &self.delegations;
         let mut blockers = Vec::new();
-        let has_other_holders = delegations.active.iter().any(|(session, _)| *session != holder);
+        let has_other_holders = delegations.active.iter().any(|(session, _)| *session != asker);
+        // `ReadWithoutRecall` is a deliberate bug for the simulation: the answer lacks the queued changes.
         if has_other_holders && !bugs::is_enabled(Bug::ReadWithoutRecall) {
             for ino in self.needed_by(root, query) {
-                if let Some(other) = delegations.holder(ino).filter(|session| *session != holder) {
+                if let Some(other) = delegations.holder(ino).filter(|session| *session != asker) {
                     blockers.extend(delegations.blocked(other, Cause::Inode(ino)));
                 }
             }
         }
+
+        // An overdue mount keeps its locks only while nobody needs them. A test of a lock writes no entry, so only a
+        // recall tells the leader that the lock is needed. The pid plays no part in conflicts.
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }
 
+        // Several needed inodes may belong to one delegation.
         blockers.sort_by_key(|blocked| blocked.delegation);
         blockers.dedup_by_key(|blocked| blocked.delegation);
         blockers
@@ -49,6 +58,7 @@ impl State {
     fn needed_by(&self, root: Ino, query: &Query) -> Vec<Ino> {
         match query.describe().needs {
             Needs::Nothing => Vec::new(),
+            // For the client, `root` has no parent but itself.
             Needs::WithParent(ino) if ino != root => [ino].into_iter().chain(self.parent_of(ino)).collect(),
             Needs::Inode(ino) | Needs::WithParent(ino) => vec![ino],
             // A client can queue a change of an existing name only if it also holds the inode at that name. So the
@@ -65,8 +75,9 @@ impl State {
         }
     }
 
-    /// The inodes at which the walk of a path turns back with `..`, or ends. The directories above these need no
-    /// recall, because no queued change can move or remove them.
+    /// The inodes that the lookup of a path needs: those at which the walk turns back with `..`, and the one at which
+    /// it ends. If a name is missing, the walk ends at the directory that lacks the name. The directories above these
+    /// inodes need no recall, because no queued change can move or remove them.
     fn deepest_on(&self, root: Ino, path: &[u8]) -> Vec<Ino> {
         let mut deepest = Vec::new();
         let mut at = root;
@@ -85,7 +96,7 @@ impl State {
     }
 
     /// When a delegation last ended without being returned, and so perhaps with queued changes. Zero if no such end is
-    /// on record.
+    /// on record. Earlier formats record no losses, but only this time, in `abandoned`.
     pub fn last_abandoned(&self) -> Timestamp {
         self.recorded_losses().map(|loss| loss.time).fold(self.delegations.abandoned, Timestamp::max)
     }
@@ -115,17 +126,23 @@ impl State {
         self.delegations.active.iter().filter(|(id, _)| is_heard(id)).map(|(_, delegation)| delegation.id).collect()
     }
 
+    /// All delegations, for operators. Each is shown with the path of its first inode, and the path that another client
+    /// waits for. A delegation without inodes is left out.
     pub(super) fn list_delegations(&self) -> Vec<DelegationEntry> {
         let all = self.delegations.active.iter().filter_map(|(session, delegation)| {
             let held: Vec<Ino> = self.delegations.held_by(*session).collect();
-            let cause = delegation.recalled.filter(|_| delegation.is_awaited());
-            // A client that waits for no single inode is shown as waiting for the root.
-            let awaited = cause.map(|cause| if let Cause::Inode(ino) = cause { ino } else { Ino::ROOT });
+            let first = *held.first()?;
+            let awaited = match delegation.recalled {
+                Some(Cause::Inode(ino)) => Some(ino),
+                // A client that waits for no single inode is shown as waiting for the root.
+                _ if delegation.is_awaited() => Some(Ino::ROOT),
+                _ => None,
+            };
             let path = |ino| self.path_of(ino).into();
             Some(DelegationEntry {
                 session: *session,
                 inodes: held.len() as u32,
-                path: path(*held.first()?),
+                path: path(first),
                 awaited: awaited.map(path),
             })
         });

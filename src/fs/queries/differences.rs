@@ -3,6 +3,9 @@
 //! The answer lists the names of all inodes that differ, in both trees. For example, after `mv a b` it has one inode,
 //! with the name `/a` in the old tree and `/b` in the new one. The trees share their unchanged items, so the work grows
 //! with the changes, and not with the trees.
+//!
+//! Each name comes with a *fingerprint*, a hash of the inode's content and metadata. The client compares the
+//! fingerprints at one path, and so finds that a restored copy equals its original, although it is another inode.
 
 use crate::state::State;
 use crate::state::hash::hash_of;
@@ -21,14 +24,16 @@ struct Side<'a> {
 }
 
 impl State {
-    /// One page of the differences below two directories. `from` is where the page begins: an inode, and the position
-    /// among the names of that inode.
+    /// One page of the differences between the directories `old_top` and `new_top`. The number of each directory also
+    /// says which tree it is in. `from` is where the page begins: an inode, and the position among the names of that
+    /// inode. The answer's `next` is where the following page begins.
     pub(super) fn differences(&self, old_top: Ino, new_top: Ino, from: (Ino, u32)) -> Result<Differences, Refusal> {
         let old = Side { tree: self.tree_of(old_top)?, top: old_top.live(), is_new: false };
         let new = Side { tree: self.tree_of(new_top)?, top: new_top.live(), is_new: true };
         let (first_ino, _) = from;
 
-        // Each name of each differing inode is one step, even if the name is outside the compared directories.
+        // Each name of each differing inode is one step: its position, and the name for the answer. A name outside the
+        // compared directories is `None`, but still a step, so that the limit of steps bounds the work for one page.
         let mut steps = differing_inodes(old.tree, new.tree, first_ino).flat_map(|ino| {
             let is_in_both = old.tree.linked_inode(ino).is_ok() && new.tree.linked_inode(ino).is_ok();
             let names = old.names_of(ino, is_in_both).chain(new.names_of(ino, is_in_both));
@@ -49,8 +54,8 @@ impl State {
         Ok(Differences { names, next })
     }
 
-    /// The path of a name in the directory `at`, beginning at `top`. `None` if the name is not below `top`. A path that
-    /// is too long begins with `<inode N>` instead.
+    /// The path of a name in the directory `at`, relative to the directory `top`. `None` if the name is not below
+    /// `top`. If the path is too long, its upper part is replaced by `<inode N>`.
     fn path_below(&self, top: Ino, mut at: Ino, name: Name) -> Option<Vec<u8>> {
         let mut path = [b"/", name.as_bytes()].concat();
         while at != top {
@@ -64,14 +69,14 @@ impl State {
         Some(path)
     }
 
-    /// A hash by which the client compares an inode in one tree with an inode in the other. `is_in_both` says that this
-    /// very inode has a name in both trees.
+    /// The fingerprint of an inode in this tree. `is_in_both` says that the inode has a name in both compared trees.
     fn fingerprint(&self, ino: Ino, inode: &Inode, is_in_both: bool) -> u128 {
         let content = match &inode.kind {
             InodeKind::Directory { default_ttl_ns, .. } => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
-            // The version suffices to compare an inode with itself. One changed byte must not cost a visit of a million
-            // extents.
+            // An inode in both trees is compared with itself, and its version tells whether the content has changed.
+            // That is much cheaper than the general case below, which visits all extents of the file.
             _ if is_in_both => hash_of(&(inode.version, inode.mtime)),
+            // A restored copy has another version than its original, but the same hash of its extents.
             kind => hash_of(&(kind, inode.mtime, self.data_fingerprint(ino))),
         };
         hash_of(&(content, inode.mode, inode.uid, inode.gid, inode.is_lasting(), self.xattrs_of(ino).collect_vec()))
@@ -83,6 +88,7 @@ impl<'a> Side<'a> {
     /// directory itself has a further item, with the path `/`.
     fn names_of(self, ino: Ino, is_in_both: bool) -> impl Iterator<Item = Option<DifferingName>> + 'a {
         let Side { tree, top, is_new } = self;
+        // An inode that this tree lacks has no items.
         tree.inode(ino).into_iter().flat_map(move |inode| {
             let kind = inode.file_kind();
             let fingerprint = tree.fingerprint(ino, inode, is_in_both);
@@ -109,7 +115,8 @@ impl<'a> Side<'a> {
 /// trees are left out, because snapshots do not show them.
 fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iterator<Item = Ino> + 'a {
     let changed = old.inodes.diff(&new.inodes, Some(first)).map(|(ino, ..)| *ino);
-    // An exchange of entries moves inodes without changing them, so their names are compared too.
+    // When two directories exchange their entries, the inodes in them get new paths without changing. So the index of
+    // names is compared too. Its keys are (inode, directory, position in the directory).
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 

@@ -1,8 +1,8 @@
 //! Lists for people: which clients are connected, and which locks they hold or wait for.
 //!
-//! Each answer is bounded in size and in work, whatever the tree looks like: a client asks for the next one where the
-//! last one ended. Answers of different states may be combined, so a lock that moves meanwhile may appear twice or not
-//! at all.
+//! Each answer is one page of a list, and is bounded in size and in work, whatever the tree looks like. The client asks
+//! for the next page where the last one ended. The state may change between two pages, so a lock that moves meanwhile
+//! may appear twice or not at all.
 
 use crate::state::State;
 use crate::state::locks::InodeLocks;
@@ -18,20 +18,23 @@ use keelfs_base::limits::{
 const PATHS_MAX: usize = 4;
 /// The most names of one file that are examined.
 const NAMES_MAX: usize = 100;
-/// The most names in one path that are examined. A path with more would be too long.
-const LEVELS_MAX: usize = PATH_BYTES_MAX / 2;
 /// The longest path in an answer, in bytes. Programs cannot use longer ones either (`PATH_MAX`).
 const PATH_BYTES_MAX: usize = SYMLINK_BYTES_MAX;
+/// The most names in one path that are examined. Each name takes at least two bytes with its slash, so a path with more
+/// names would be too long.
+const LEVELS_MAX: usize = PATH_BYTES_MAX / 2;
 
 /// How much an answer contains so far, and how much work it took.
 #[derive(Default)]
 struct Tally {
     locks: usize,
     path_bytes: usize,
+    /// The work: one step for each examined inode, and one for each name on its paths.
     steps: usize,
 }
 
 impl Tally {
+    /// Whether the answer must end here. `limit` is the number of locks that the client has asked for.
     fn is_full(&self, limit: usize) -> bool {
         let Tally { locks, path_bytes, steps } = *self;
         locks >= limit || path_bytes >= LOCK_ANSWER_PATH_BYTES_MAX || steps >= LOCK_ANSWER_STEPS_MAX
@@ -46,6 +49,7 @@ struct PathsWithin {
 }
 
 impl State {
+    /// One page of the sessions, which begins after the id `after`.
     pub(super) fn list_sessions(&self, after: SessionId, limit: u32) -> Vec<SessionEntry> {
         let limit = (limit as usize).min(SESSION_ANSWER_ENTRIES_MAX);
         let Some(first) = after.0.checked_add(1) else { return Vec::new() };
@@ -54,17 +58,20 @@ impl State {
     }
 
     fn session_entry(&self, id: SessionId, session: &Session) -> SessionEntry {
-        let all = (id, Ino(0))..=(id, Ino(u64::MAX));
+        // The sets of ephemeral files and of held orphans both have keys of the form (session, inode).
+        let own_keys = (id, Ino(0))..=(id, Ino(u64::MAX));
         SessionEntry {
             session: id,
             label: session.label.to_string(),
             idle_ns: self.cluster.0.saturating_sub(session.last_seen.0),
             locked: count(self.locks.inodes_of(id)),
-            ephemeral: count(self.derived.ephemerals.range(all.clone())),
-            nameless: count(self.holds.range(all)),
+            ephemeral: count(self.derived.ephemerals.range(own_keys.clone())),
+            nameless: count(self.holds.range(own_keys)),
         }
     }
 
+    /// One page of the locked files at and below `under`, which begins after the inode number `after`. The answer's
+    /// `next` is the value of `after` for the next page, or `None` if this page is the last.
     pub(super) fn list_locks(&self, under: Ino, after: Ino, limit: u32) -> Result<Answer, Refusal> {
         self.inode(under)?;
         let limit = (limit as usize).clamp(1, LOCK_ANSWER_ENTRIES_MAX);
@@ -101,6 +108,7 @@ impl State {
         tally.path_bytes = paths.iter().fold(tally.path_bytes, |sum, path| sum.saturating_add(path.len()));
 
         let inode = self.inode(ino).ok()?;
+        // The `nlink` of a directory also counts its subdirectories, but a directory has at most one name.
         let names = if inode.is_directory() { u32::from(inode.is_linked()) } else { inode.nlink };
         Some(LockedFile { ino, paths, names, locks: entries })
     }

@@ -4,9 +4,14 @@
 //! whose answer says which bodies in the log have the bytes. A query reads one state, changes nothing, and adds nothing
 //! to the log.
 //!
-//! Before a node answers, [`delegated`] tells it whether a client has queued changes that the answer needs. For a
-//! client with a scoped certificate, the node asks through [`subtree`]. The other files also compute what nodes need to
-//! know about the state for their own decisions, such as the [`cost`] of a command.
+//! A node takes two further steps before it answers:
+//!
+//! * A mount with write-behind may have queued changes that the state lacks. [`delegated`] tells the node whether the
+//!   answer must wait for such changes.
+//! * If the client's certificate is scoped to a directory, the node asks through [`subtree`], which hides the rest of
+//!   the tree.
+//!
+//! Some files here also compute what a node needs to know for its own decisions, such as the [`cost`] of a command.
 
 pub mod activity;
 pub mod answers;

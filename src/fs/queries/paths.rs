@@ -5,8 +5,10 @@ use crate::{Ino, LogIndex};
 use std::collections::BTreeSet;
 
 impl State {
-    /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a
-    /// file without a name as `<inode N>`. A file that only snapshots have is named in the newest one. O(n) in extents.
+    /// Paths of at most `count` files with data in the body of this entry. O(n) in extents.
+    ///
+    /// The paths come from the newest tree that uses the body: the live tree, or else a snapshot, whose paths begin
+    /// with `/.snapshots/NAME`. A file with several names is listed once, and a file without a name as `<inode N>`.
     pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
         // Each tree with the prefix of its paths, newest first.
         let snapshots = self.snapshots.all().iter().rev();
@@ -25,8 +27,10 @@ impl State {
     /// One path of an inode; `<inode N>` if it has no name, or the path is too long.
     pub(super) fn path_of(&self, ino: Ino) -> Vec<u8> {
         match self.path_to(ino) {
+            // `path_to` puts a slash before each name, and the root has no name.
             Some(path) if path.is_empty() => b"/".into(),
-            path => path.unwrap_or_else(|| format!("<inode {}>", ino.0).into_bytes()),
+            Some(path) => path,
+            None => format!("<inode {}>", ino.0).into_bytes(),
         }
     }
 }

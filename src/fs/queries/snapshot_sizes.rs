@@ -1,14 +1,18 @@
 //! What snapshots keep in memory and on disk, and which of them must go when that is too much.
 //!
-//! A snapshot shares its maps with the next newer tree. It costs memory only where the two differ, because a change
-//! copies the [run](crate::state::packed_map) of items around the changed one. It costs disk space for the bodies that
-//! the live tree no longer uses.
+//! A snapshot shares its maps with the next newer tree, which is the following snapshot or the live tree. The maps
+//! store their items in [*runs*](crate::state::packed_map) of up to 32 neighbours, and a change copies the whole run of
+//! the changed item. So a snapshot costs memory only for the runs in which the two trees differ. It costs disk space
+//! for the bodies that the live tree no longer uses.
 //!
 //! All nodes would run out of memory together, so they need one limit. Measured memory differs between nodes, so each
-//! snapshot has a *charge* instead, which follows from the items in which it differs from the next newer tree. The
-//! charge is an upper estimate of the copied runs: each difference counts with the items since the previous difference,
-//! up to one run. For example, 100 changes of neighbouring files count as at most one run and 99 items, and 100
-//! scattered changes as 100 runs.
+//! snapshot has a *charge* instead, which is computed from the items in which it differs from the next newer tree. The
+//! charge is an upper estimate of the copied runs. Each differing item is charged together with the unchanged items
+//! between it and the previous differing item, up to the length of a run. For example, 100 changes of neighbouring
+//! files count as at most one run and 99 items, and 100 scattered changes as 100 runs.
+//!
+//! To make room, the cluster may delete scheduled snapshots early, the oldest first. The newest snapshot of each
+//! schedule is *spared*. All other scheduled snapshots are *expendable*, and manual snapshots never are.
 
 use crate::state::State;
 use crate::state::hashed_map::HashedMap;
@@ -22,14 +26,17 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// The charge for one item, with its share of the indexes and of the nodes above its run.
+/// The charge for one item of a map, with its share of the indexes and of the B-tree that holds the runs.
 const ITEM_BYTES: u64 = 256;
 /// The charge for one item in the index of bodies, which counts the used bytes of each body.
 const COUNT_BYTES: u64 = 24;
-/// The log frees smaller bodies only when much of their segment is unused, so many more of them must go.
+/// The log frees a smaller body only when much of its segment is unused. So the deletion of such a body may not yet
+/// make space, and only one byte in `SMALL_BODY_DIVISOR` is counted as freed.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
+const SMALL_BODY_DIVISOR: u64 = 16;
 
-/// Returns the length of a body, which only the log knows. With `None`, the body counts up to its last used byte.
+/// Returns the length of a body, which only the log knows. If the result is `None`, the body is taken to end with its
+/// last used byte.
 type Lengths<'a> = &'a dyn Fn(LogIndex) -> Option<u32>;
 
 /// A body that only snapshots use. The order is by `newest_snapshot` first.
@@ -46,7 +53,8 @@ impl State {
         self.snapshot_sizes_with(&|_| None)
     }
 
-    /// The size of each snapshot, by its index. A body counts for the newest snapshot that uses it.
+    /// The size of each snapshot, by the index of its entry: its charge, and the bodies that the live tree no longer
+    /// uses. Each such body counts only for the newest snapshot that uses it.
     pub fn snapshot_sizes_with(&self, lengths: Lengths) -> BTreeMap<LogIndex, SnapshotSize> {
         let in_memory = |memory_bytes| SnapshotSize { memory_bytes, disk_bytes: 0 };
         let mut sizes: BTreeMap<_, _> = self.charges().map(|(index, charge)| (index, in_memory(charge))).collect();
@@ -58,8 +66,8 @@ impl State {
         sizes
     }
 
-    /// For the newest snapshot of each schedule, the bytes of its data that the live tree no longer uses. Other
-    /// snapshots may have the same data.
+    /// For each spared snapshot, the bytes of its data that the live tree no longer uses. Other snapshots may have the
+    /// same data.
     pub fn spared_bytes(&self, lengths: Lengths) -> BTreeMap<LogIndex, u64> {
         let spared = self.spared_snapshots(None);
         let kept = self.kept_bodies(lengths);
@@ -71,15 +79,16 @@ impl State {
         snapshots.map(|snapshot| (snapshot.record.index, bytes_in(&snapshot.tree))).collect()
     }
 
-    /// How much defragmentation may still add to the charges. The last quarter of the limit is left to the changes of
-    /// clients.
+    /// How much defragmentation may still add to the charges. Defragmentation replaces extents that snapshots share,
+    /// and so raises their charges. The last quarter of the limit is left to the changes of clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
         let limit = self.snapshots.counters.memory_bytes_max;
         let usable = limit.saturating_sub(limit / 4);
         usable.saturating_sub(self.total_charge())
     }
 
-    /// About how much a rewrite adds to the charges.
+    /// About how much one step of defragmentation adds to the charges. The replaced extents that snapshots share are
+    /// taken to be neighbours, so they are charged one item each, and one run.
     pub fn charge_of(&self, rewrite: &Rewrite) -> u64 {
         match rewrite.extents.iter().filter(|extent| self.is_in_snapshot(extent.index)).count() {
             0 => 0,
@@ -87,7 +96,9 @@ impl State {
         }
     }
 
-    /// Fill in the verdict of a command that takes a snapshot.
+    /// Fill in the *verdict* of a command that takes a snapshot: whether the snapshot fits, and which snapshots must be
+    /// deleted for it. The leader computes the verdict before it proposes the command, because the comparison of trees
+    /// would hold up all writers if it were made while the entry is applied.
     pub fn fill_verdict(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
         let (running, verdict) = match command {
             SnapshotCommand::Create { verdict, .. } => (None, verdict),
@@ -102,6 +113,7 @@ impl State {
     ///
     /// The newest snapshot always stays. It is largest when it is needed most: after the whole tree was deleted.
     fn memory_verdict(mut self, running: Option<&Name>) -> Verdict {
+        // A schedule keeps a fixed number of snapshots, so its oldest ones go anyway.
         if let Some(schedule) = running {
             self.snapshots.rotate(schedule);
         }
@@ -133,14 +145,15 @@ impl State {
             self.snapshots.all().iter().filter(|snapshot| !snapshot.record.is_expendable(&spared)).collect();
         let stays = |body: &LogIndex| staying.iter().any(|snapshot| snapshot.tree.derived.bodies.contains_key(body));
 
-        // A body is freed with the newest snapshot that uses it, so the bodies are sorted by that snapshot.
+        // Snapshots are deleted from the oldest on, and a body is freed with the newest snapshot that uses it. So the
+        // bodies are sorted by that snapshot.
         let kept = self.kept_bodies(lengths).into_iter();
         let mut freeable: Vec<KeptBody> = kept.filter(|(index, _)| !stays(index)).map(|(_, body)| body).collect();
         freeable.sort_unstable();
 
         let mut missing = BODY_BYTES_MAX as u64;
         for KeptBody { newest_snapshot, bytes } in freeable {
-            let gain = if bytes < SMALL_BODY_BYTES { bytes / 16 } else { bytes };
+            let gain = if bytes < SMALL_BODY_BYTES { bytes / SMALL_BODY_DIVISOR } else { bytes };
             missing = missing.saturating_sub(gain);
             if missing == 0 {
                 return Some(SnapshotCommand::GiveUp { through: newest_snapshot });
@@ -152,7 +165,8 @@ impl State {
     /// The bodies that only snapshots use, by the index of their entry.
     fn kept_bodies(&self, lengths: Lengths) -> BTreeMap<LogIndex, KeptBody> {
         let mut kept = BTreeMap::new();
-        // The newest snapshot comes first.
+        // The newest snapshot comes first, so each body is entered by the newest snapshot that uses it. The extents
+        // that a snapshot shares with the next newer tree were seen there already, or are live.
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let extents = tree.extents.diff(&newer.extents, None).filter_map(|(_, old, _)| old);
             for extent in extents.filter(|extent| !self.derived.bodies.contains_key(&extent.index)) {
@@ -160,6 +174,7 @@ impl State {
                     newest_snapshot: record.index,
                     bytes: lengths(extent.index).map_or(0, u64::from),
                 });
+                // If the length of the body is unknown, the body reaches at least to the end of this extent.
                 let end_in_body = extent.end(extent.offset.into());
                 body.bytes = body.bytes.max(end_in_body);
             }
@@ -183,12 +198,14 @@ impl State {
 
     /// The charge of this snapshot's tree, if `newer` is the next newer tree.
     fn charge_against(&self, newer: &State) -> u64 {
-        // A copy of a file that was made and deleted between the two trees leaves no difference. But it has changed the
-        // counts of its bodies, and so has copied runs of the index of bodies.
+        // A copy of a file shares the bodies of its original, and so changes their counts in the index of bodies. If
+        // the copy was made and deleted between the two trees, the trees do not differ, but runs of that index were
+        // copied. So each extent that was copied between the two trees is charged one run, up to the size of the index.
         let shared = newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
         let copied_counts = shared.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
         let bodies = copied_counts.saturating_mul(COUNT_BYTES);
 
+        // Each closure gets one difference: the key, its value in this tree, and its value in the newer tree.
         let inodes =
             charge(&self.inodes, &newer.inodes, |(_, old, new)| old.map_or(0, |old| inode_extra_bytes(old, new)));
         let dentries = charge(&self.dentries, &newer.dentries, |((_, name), old, _)| {
@@ -223,11 +240,13 @@ fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
     total
 }
 
-/// The memory that a changed inode keeps outside its run: the target of a symlink, or copied entries of a directory. A
-/// name that was created and removed between the two trees leaves no difference, but it has copied a run of the
-/// directory's entries.
+/// The memory that a changed inode keeps outside its run: the target of a symlink, or copied entries of a directory.
+///
+/// A name that was created and removed between the two trees is in neither tree, but it has copied a run of the
+/// directory's entries. So each removal is charged one run, up to the size of the directory.
 fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
-    // Each name takes a new cookie, so the cookies that no entry has count the removals.
+    // Each name that a directory has ever had has raised `cookie_next`. The names that are no longer there were
+    // removed.
     let removals = |inode: &Inode| inode.cookie_next().saturating_sub(inode.entries());
     let removed_since = new.map_or(0, removals).saturating_sub(removals(old));
     let copied_entries = removed_since.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());

@@ -1,7 +1,8 @@
 //! Queries about snapshots, and about the files in them.
 //!
-//! The number of an inode in a snapshot contains the number of the snapshot. So a query about such an inode is
-//! translated to the plain number, answered from the snapshot's tree, and translated back.
+//! A file in a snapshot has an inode number of its own, which combines the number of the snapshot with the file's
+//! number in the live tree. The snapshot's tree itself still uses the live numbers. So a query about such a file is
+//! translated to the live number, and answered from the snapshot's tree. The numbers in the answer are translated back.
 
 use crate::state::State;
 use crate::state::snapshots::SnapshotRecord;
@@ -9,7 +10,8 @@ use crate::state::trees::Snapshot;
 use crate::{Answer, Attributes, EarlyDeletion, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
-    /// The snapshots in which the directory `ino` is at or below `within`, oldest first.
+    /// The snapshots that contain the directory `ino` at or below the directory `within`, oldest first. Both are
+    /// numbers of the live tree.
     pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
         let mut entries = Vec::new();
         for Snapshot { record, tree, .. } in self.snapshots.all() {
@@ -23,8 +25,9 @@ impl State {
         entries
     }
 
-    /// The path of an empty real directory with the name `.snapshots`. Such a directory hides the snapshots that a
-    /// mount would show there. `None` if there is no such directory, or no snapshot.
+    /// A mount shows the snapshots of each directory under the name `.snapshots`, unless a real entry has that name.
+    /// This finds the path of an empty real directory that hides the snapshots in this way. `None` if there is no such
+    /// directory, or no snapshot.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
         if self.snapshots.all().is_empty() {
             return None;
@@ -56,8 +59,10 @@ impl State {
     ) -> Result<Answer, Refusal> {
         let tree = self.tree_of(ino)?;
         let number = ino.snapshot().ok_or(Refusal::NoSuchInode)?;
+        // A query about an inode that the snapshot lacks is refused, whatever the query.
         tree.inode(ino.live())?;
+
         let found = answer(tree, &query.about(ino.live()))?;
-        Ok(found.map_attributes(|found| Attributes { ino: found.ino.in_snapshot(number), ..found }))
+        Ok(found.map_attributes(|live| Attributes { ino: live.ino.in_snapshot(number), ..live }))
     }
 }

@@ -20,29 +20,35 @@ impl State {
     /// separately for bytes and for files.
     pub(crate) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
         self.inode(ino)?;
-        let quota = |at: Ino| Some((*self.quotas.get(&at)?, self.derived.total(at)));
-        let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(quota).collect();
+        // Each quota comes with the total of its directory: how many names and bytes are below the directory.
+        let with_total = |directory: Ino| Some((*self.quotas.get(&directory)?, self.derived.total(directory)));
+        let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(with_total).collect();
         let bytes = quotas.iter().filter_map(|(quota, used)| Some(allowance(quota.bytes?, used.bytes)));
         let files = quotas.iter().filter_map(|(quota, used)| Some(allowance(quota.files?, used.files)));
-        let least = |allowance: &Allowance| allowance.available;
-        Ok(Space { usage: self.usage(), bytes: bytes.min_by_key(least), files: files.min_by_key(least) })
+        let available = |allowance: &Allowance| allowance.available;
+        Ok(Space { usage: self.usage(), bytes: bytes.min_by_key(available), files: files.min_by_key(available) })
     }
 
-    /// At most `limit` quotas at and below the directory `below`, on inodes with numbers above `after`.
-    pub(super) fn quotas_below(&self, below: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
-        self.inode(below)?;
+    /// One page of the list of quotas at and below the directory `top`. The list is sorted by inode number. The page
+    /// begins after the number `after`, and has at most `limit` quotas.
+    pub(super) fn quotas_below(&self, top: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
+        self.inode(top)?;
+        let limit = QUOTAS_ANSWER_MAX.min(limit as usize);
         let later = self.quotas.range(Ino(after.0.saturating_add(1))..);
-        let branch = Branch::new(&self.derived, below);
-        let found = later.filter(|(ino, _)| branch.contains(**ino));
-        Ok(found.take(QUOTAS_ANSWER_MAX.min(limit as usize)).map(|(ino, quota)| self.quota_use(*ino, *quota)).collect())
+        let below_top = Branch::new(&self.derived, top);
+        let found = later.filter(|(ino, _)| below_top.contains(**ino));
+        Ok(found.take(limit).map(|(ino, quota)| self.quota_use(*ino, *quota)).collect())
     }
 
     /// For each quota, the share of it that is used: of the bytes or of the files, whichever is larger. In thousandths.
     pub fn quota_shares(&self) -> impl Iterator<Item = u64> + '_ {
+        // A directory that was removed keeps its quota while it is an orphan. Such quotas are left out.
         let existing = self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok());
         existing.map(move |(ino, quota)| {
             let used = self.derived.total(*ino);
-            thousandths(used.bytes, quota.bytes).max(thousandths(used.files, quota.files)).unwrap_or(0)
+            let of_bytes = thousandths(used.bytes, quota.bytes).unwrap_or(0);
+            let of_files = thousandths(used.files, quota.files).unwrap_or(0);
+            of_bytes.max(of_files)
         })
     }
 

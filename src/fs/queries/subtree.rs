@@ -5,23 +5,25 @@
 //! refuses every inode outside the directory as `NoSuchInode`. In the answer, 50 becomes the root again, and facts
 //! about other clients are removed.
 //!
-//! Every inode in a command or query must lie within the directory, in the state that is asked. All matches are
-//! exhaustive, so a new command or query needs a decision here.
+//! In this file, "the directory" always means the directory of the certificate. Every inode in a command or query must
+//! lie within the directory, in the state that is asked. The matches over commands and queries are exhaustive, so a new
+//! command or query needs a decision here.
 //!
 //! Decisions:
 //!
 //! * The directory is what its path refers to at the time of each request. If it is renamed, the client finds nothing
 //!   until the path exists again.
-//! * An inode with several names lies within the directory if one of them does. The others are not counted as links.
-//! * An inode without a name lies within the directory if the client has used it before ([`HasUsed`]), and its last
-//!   name was there. If the last name is not known to have been there, the client must have seen the present content:
-//!   the file may have been moved out, and then written to.
+//! * An inode with several names lies within the directory if one of its names does. The client's link count includes
+//!   only the names within the directory.
+//! * An orphan lies within the directory if the client has used it before ([`HasUsed`]), and its last name was there.
+//!   If the last name is not known to have been there, the file may have been moved out, and then written to by
+//!   somebody else. So the client must then also have seen the present content.
 //! * In a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
 //!   would read the files of a former one.
-//! * Quotas do not refuse the steps that build a restored tree. But for such a client, these steps are refused once a
-//!   quota is exceeded twofold.
-//! * Numbers of inodes and versions are those of the whole tree, so they show how much happens elsewhere, and nothing
-//!   else.
+//! * A restore builds its tree beside the old one, so quotas usually do not refuse its steps. A scoped client could
+//!   fill the disks that way, so its steps are refused once twice a quota is used.
+//! * Inode numbers and versions are those of the whole tree. They reveal how much happens outside the directory, but
+//!   nothing else.
 //! * The client does not learn who has opened, created or locked something, even within the directory, because the
 //!   labels of sessions name machines.
 
@@ -40,7 +42,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// Tells whether the client has used an inode while the inode had a name within the directory, and has seen at least
-/// this version of its content. The node remembers that for each certificate.
+/// this version of its content. Version 0 asks only for the use. The node remembers both for each certificate.
 pub type HasUsed<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
 
 /// The directory of a scoped certificate, in one state.
@@ -48,16 +50,19 @@ pub struct Subtree<'a> {
     state: &'a State,
     /// The number of the directory in the whole tree.
     root: Ino,
-    /// The names that lead to the directory. Every answer depends on them.
+    /// The names that lead from the root of the whole tree to the directory. A change of one of these names outdates
+    /// every cached answer.
     above: Vec<Object>,
     has_used: HasUsed<'a>,
+    /// Tells which directories are at or below the directory.
     branch: Branch<'a>,
     /// Caches how many names lie within the directory, for each shown file with several names. A listing may show one
     /// file many times.
     links: RefCell<BTreeMap<Ino, u32>>,
 }
 
-/// A result, and what it depends on, as in [`State::dependencies`]. With `None`, the result must not be cached.
+/// A result, and the objects (inodes and names) that it depends on. A cache may keep the result until an entry touches
+/// one of these objects. With `None`, the result must not be cached.
 pub struct Dependent<T> {
     pub value: T,
     pub dependencies: Option<Vec<Object>>,
@@ -160,8 +165,13 @@ impl Subtree<'_> {
         let inode = self.state.inode(*ino)?;
         match self.names_to(*ino) {
             Some(names) => dependencies.extend(names),
-            None if !inode.is_linked() && (self.shows_all() || self.shows_orphan(*ino, inode.version)) => {}
-            None => return Err(Refusal::NoSuchInode),
+            None => {
+                let is_orphan = !inode.is_linked();
+                let may_use = is_orphan && (self.shows_all() || self.shows_orphan(*ino, inode.version));
+                if !may_use {
+                    return Err(Refusal::NoSuchInode);
+                }
+            }
         }
         Ok(())
     }
@@ -175,6 +185,7 @@ impl Subtree<'_> {
     /// The same directory in the tree of a snapshot. Fails if its path led to another inode there.
     fn in_tree<'t>(&self, tree: &'t State) -> Result<Subtree<'t>, Refusal> {
         let path = self.state.path_to(self.root).ok_or(Refusal::NoSuchInode)?;
+        // A snapshot shows no orphans, so nothing needs to be known about the client's earlier use.
         let no_orphans: HasUsed = &|_, _| false;
         match tree.subtree(&path, no_orphans) {
             Ok(subtree) if subtree.root == self.root => Ok(subtree),
@@ -184,17 +195,19 @@ impl Subtree<'_> {
 
     /// Whether the client may use this orphan, whose content has this version.
     fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
+        // `last_parents` knows the directories that were above the orphan's last name.
         let was_within = self.state.last_parents.above(ino).any(|directory| self.branch.contains(directory));
         let version_to_have_seen = if was_within { LogIndex(0) } else { version };
         (self.has_used)(ino, version_to_have_seen)
     }
 
-    /// Whether the directory is the root of the whole tree.
+    /// Whether the directory is the root of the whole tree, as for a certificate that is scoped only to reading.
     fn shows_all(&self) -> bool {
         self.root == Ino::ROOT
     }
 
-    /// Attributes as the client may see them.
+    /// Attributes as the client may see them: the directory has the number of the root, and the link count of a file
+    /// omits the names outside.
     pub fn shown(&self, attributes: Attributes) -> Attributes {
         let is_root = attributes.ino == self.root;
         let nlink = match attributes.kind {
@@ -212,7 +225,8 @@ impl Subtree<'_> {
         self.root
     }
 
-    /// As [`State::blockers`]. The client cannot recall what lies outside.
+    /// The delegations that must end before this query is answered, as in [`State::blockers`]. `holder` is the client's
+    /// own session. A query about an inode outside waits for nothing, so the client cannot recall delegations there.
     pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
         match query.inode().map(|ino| self.translated(ino)) {
             Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
@@ -229,26 +243,31 @@ impl Subtree<'_> {
     /// Answer a query of the client, as the client may see the answer.
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
         let mut query = query.clone();
-        let mut of_path = self.above.clone();
-        if let Some(ino) = query.inode_mut()
-            && let Err(refusal) = self.translate(ino, &mut of_path)
-        {
-            return Dependent::refused(refusal);
+        // The answer depends on the names that lead to its inode, beside what it depends on for any client.
+        let mut path_dependencies = self.above.clone();
+        if let Some(ino) = query.inode_mut() {
+            let translation = self.translate(ino, &mut path_dependencies);
+            if let Err(refusal) = translation {
+                return Dependent::refused(refusal);
+            }
         }
+
+        // An inode in a snapshot: ask the same directory in that snapshot's tree.
         if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
             let value =
                 self.state.answer_in_snapshot(ino, &query, |tree, query| self.in_tree(tree)?.answer(query).value);
-            return Dependent { value, dependencies: Some(of_path) };
+            return Dependent { value, dependencies: Some(path_dependencies) };
         }
 
         let answer = self.answer_inside(&query);
-        let of_answer = self.state.dependencies(&query, &answer);
+        let answer_dependencies = self.state.dependencies(&query, &answer);
         let value = answer.map(|answer| self.shown_answer(&query, answer));
 
-        // A count of links depends on the place of every directory above every name, which is too much for a cache.
+        // `shown_answer` may have counted the names of a file that lie within the directory. That count changes when
+        // any directory above any of the file's names is moved, which is too much for a cache to track.
         let has_counted_links = !self.links.borrow().is_empty();
-        let dependencies = match of_answer {
-            Some(of_answer) if !has_counted_links => at_most(OBJECTS_MAX, of_path.into_iter().chain(of_answer)),
+        let dependencies = match answer_dependencies {
+            Some(more) if !has_counted_links => at_most(OBJECTS_MAX, path_dependencies.into_iter().chain(more)),
             _ => None,
         };
         Dependent { value, dependencies }
@@ -259,12 +278,15 @@ impl Subtree<'_> {
         match query {
             _ if self.shows_all() => self.state.answer(query),
             Query::Resolve { path } => self.state.resolve(self.root, path).map(Answer::Attributes),
+            // Like the root, the directory is its own parent.
             Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),
+            // A file that also has names outside may have its first name there.
             Query::Parent { .. } => match self.state.answer(query)? {
                 Answer::Attributes(parent) if !self.branch.contains(parent.ino) => Err(Refusal::NoSuchName),
                 parent => Ok(parent),
             },
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
+            // The usage of the whole tree is shown as zero, here and in `Query::Space`.
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // These answers name other clients, and files by their full paths.
             Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses | Query::Incidents => {
@@ -331,8 +353,9 @@ impl Subtree<'_> {
         QuotaUse { path, ..quota }
     }
 
-    /// The details of the directory itself. The client cannot ask whether a directory above was moved, so such a move
-    /// counts as a move of this directory.
+    /// The details of the directory itself. They say when it was last moved, which an incremental backup needs to know
+    /// for all directories above a file. The client cannot ask about the directories above its own, so a move of one of
+    /// those counts as a move of this directory.
     fn root_details(&self) -> Result<Details, Refusal> {
         let details = self.state.details(self.root)?;
         let above = self.state.derived.upwards(self.root).filter_map(|ino| self.state.inodes.get(&ino));
@@ -345,6 +368,7 @@ impl Subtree<'_> {
         match answer {
             Answer::Attributes(_) | Answer::Directory { .. } => answer.map_attributes(|found| self.shown(found)),
             Answer::Lock(Some(holder)) if !is_own(query, &holder) => {
+                // No session and no process has the number 0.
                 Answer::Lock(Some(LockHolder { session: SessionId(0), pid: 0, ..holder }))
             }
             Answer::Bytes(_)
@@ -373,7 +397,8 @@ impl Subtree<'_> {
     /// See [`State::admit`].
     fn admit(&self, command: &Command) -> Dependent<Result<Command, Refusal>> {
         let mut command = command.clone();
-        // The client may also name its directory by the real number. The check below must recognize both forms.
+        // The client may name its directory as the root, or by the real number. `needs_the_whole_tree` recognizes only
+        // the root, so the real number is replaced first.
         for ino in inodes_of(&mut command).into_iter().filter(|ino| **ino == self.root) {
             *ino = Ino::ROOT;
         }
@@ -385,8 +410,8 @@ impl Subtree<'_> {
             return Dependent::refused(Refusal::QuotaExceeded);
         }
 
-        // A closed file that was moved out or deleted is dropped from the list, so that the other files still get their
-        // events.
+        // `Closed` lists files that programs have closed, so that watchers get an event for each. A file that was moved
+        // out or deleted is dropped from the list. Otherwise the command would be refused for the other files too.
         if let Command::Closed { inodes } = &mut command {
             inodes.retain(|ino| self.state.links_of(*ino).any(|(parent, _)| self.branch.contains(parent)));
         }
@@ -394,11 +419,13 @@ impl Subtree<'_> {
         let only_unlocks = releases_locks(&command);
         let mut dependencies = self.above.clone();
         for ino in inodes_of(&mut command) {
-            // A file that was moved out may still be locked, and the client must be able to unlock it.
+            // A file that was moved out may still be locked, and the client must be able to unlock it. So an unlock is
+            // not checked, and only the number of the root needs translation.
             if only_unlocks && *ino != Ino::ROOT {
                 continue;
             }
-            if let Err(refusal) = self.translate(ino, &mut dependencies) {
+            let translation = self.translate(ino, &mut dependencies);
+            if let Err(refusal) = translation {
                 return Dependent::refused(refusal);
             }
         }
@@ -422,6 +449,7 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::SetEphemeral { ino, .. }
         | Command::SetQuota { ino, .. } => *ino == Ino::ROOT,
         Command::Restore(step) => match step {
+            // These steps can give the restored directory a new quota.
             RestoreStep::Exchange { directory, quota, .. } | RestoreStep::Merge { directory, quota, .. } => {
                 *directory == Ino::ROOT && quota.is_some()
             }
@@ -493,7 +521,8 @@ fn releases_locks(command: &Command) -> bool {
     }
 }
 
-/// The inodes that a command acts on. Those that it only expects at a name are not among them.
+/// The inodes that a command acts on, which must be translated. A command such as `Unlink` may also say which inode it
+/// expects at a name. That number is only compared, and is not listed.
 pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
     match command {
         Command::Make { parent, .. }
@@ -537,18 +566,20 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::Lock { ino, .. }
         | Command::CancelLock { ino, .. }
         | Command::ReleaseOwner { ino, .. } => vec![ino],
-        // `KeepAlive` names orphans that this session does not have open. It can release only its own.
+        // `KeepAlive` lists orphans that the session does not have open. That affects no other session's use of them.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
         Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier | Command::Snapshot(_) => Vec::new(),
         Command::RegisterMount(_) | Command::ReportPrograms { .. } => Vec::new(),
         Command::Closed { inodes } => inodes.iter_mut().collect(),
-        // The state machine accepts only pieces of the same session.
+        // A transaction also names its uploaded contents by inode. The state machine checks that the same session has
+        // uploaded them.
         Command::Transaction(transaction) => transaction.directories_mut(),
         Command::ReplaceStaged { ino, .. } => vec![ino],
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
         Command::Recall(_) | Command::Rewrite(_) | Command::ReportLoss { .. } => Vec::new(),
-        // The state machine keeps queued changes within the directory that the grant names.
+        // These are the changes of write-behind. A delegation records the directory of its holder's certificate, and
+        // the state machine keeps the changes within that directory.
         Command::Queued(_) => Vec::new(),
     }
 }

@@ -3,8 +3,9 @@
 //! For example, `getfattr -n user.keelfs.ttl` shows the seconds until a file expires, although no such attribute is
 //! stored. `interface/syntax.rs` has the other direction: the commands that set these attributes.
 //!
-//! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining
-//! times are measured from the last applied entry, because this module has no clock.
+//! `listxattr(2)` does not list virtual attributes. Otherwise a program that copies all attributes would try to set a
+//! version, or would execute a compare-and-swap. Remaining times are measured from the last applied entry, because
+//! this module has no clock.
 
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
@@ -18,7 +19,8 @@ use serde_json::{Value, json};
 
 const SECOND_NS: i128 = 1_000_000_000;
 const HALF_SECOND_NS: i128 = SECOND_NS / 2;
-/// The most bytes of locks in one attribute. The limit leaves space for the other fields of `info`.
+/// The most bytes of locks in one attribute. The attribute `info` has the locks and further fields, for which this
+/// limit leaves space.
 const LOCK_LINES_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - 4096;
 
 impl State {
@@ -27,6 +29,7 @@ impl State {
         let text = match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
             Virtual::Version => Some(inode.version.0.to_string()),
             Virtual::Change => Some(inode.change.0.to_string()),
+            // These can only be set.
             Virtual::Cas | Virtual::Stage | Virtual::CasStaged | Virtual::Txn => None,
             Virtual::ReplaceIf => inode.replace_if().map(|version| version.0.to_string()),
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
@@ -44,7 +47,8 @@ impl State {
         text.map(Bytes::from).ok_or(Refusal::NoSuchXattr)
     }
 
-    /// What a copy of an inode needs, beside its attributes and its content.
+    /// What a copy of an inode needs, as in a backup, beside its attributes and its content: the stored extended
+    /// attributes, and the virtual ones that give the copy the same expiry and quota.
     pub(crate) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
         let inode = self.inode(ino)?;
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
@@ -57,22 +61,24 @@ impl State {
         let settable = [expires, default_ttl, quota].into_iter().flatten();
         let xattrs = stored.chain(settable.map(|(name, value)| (Bytes::from(name), Bytes::from(value)))).collect();
 
-        // Before that format nobody knows what was moved, so everything may have been.
+        // An incremental backup must save everything below a directory that was moved. The formats before
+        // `MOVES_FORMAT` do not record moves, so there every inode counts as moved by the last entry.
         let moved = if self.format < MOVES_FORMAT { self.applied } else { inode.moved() };
         Ok(Details { xattrs, moved })
     }
 
-    /// The value of `user.keelfs.expires` for a copy of the inode. `None` if the copy needs no value.
+    /// The value of `user.keelfs.expires` for a copy of the inode, in Unix seconds. `None` if the copy needs no value.
     ///
     /// The value 0 means that the copy never expires, so 1 is the earliest time.
     fn expires_of_copy(&self, ino: Ino, inode: &Inode) -> Option<String> {
-        // A copy belongs to no session, so the copy of an ephemeral inode has expired already.
+        // An ephemeral inode ends with its session. A copy belongs to no session, so it has expired already.
         if inode.ephemeral().is_some() {
             return Some("1".into());
         }
         if let Some(seconds) = self.expires(inode) {
             return Some(format!("{}{}", seconds.max(1), inode.rare.get().deadline.suffix()));
         }
+        // The inode is permanent. In a folder for temporary files, its copy must be made permanent explicitly.
         self.copy_would_be_temporary(ino, inode).then(|| "0".into())
     }
 
@@ -80,16 +86,17 @@ impl State {
     /// files. Only files and directories count, because these programs can set no attributes on other inodes.
     fn copy_would_be_temporary(&self, ino: Ino, inode: &Inode) -> bool {
         let has_attributes = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
-        // The tree of a snapshot has no index of its folders.
+        // The index of all folders saves the walk upwards if there are none. The tree of a snapshot lacks that index.
         let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
         let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
         let is_inside = |parent| self.derived.upwards(parent).any(is_folder);
         has_attributes && may_have_folders && self.derived.parents(ino).any(is_inside)
     }
 
-    /// The seconds until the deadline, rounded up. The result is at least 1, because 0 means that there is no deadline.
-    /// The deadline may have passed if the removal is pending, or waits until a directory is empty or a file is
-    /// unlocked.
+    /// The seconds until the deadline, rounded up. `None` if the inode has no deadline.
+    ///
+    /// An inode can outlive its deadline: its removal may be pending, or wait until a directory is empty or a file is
+    /// unlocked. The result is still at least 1, because a time to live of 0 means that there is no deadline.
     fn seconds_left(&self, inode: &Inode) -> Option<u64> {
         let left_ns = inode.deadline()?.0.saturating_sub(self.cluster.0);
         Some(syntax::seconds_rounded_up(left_ns).max(1))
@@ -105,6 +112,7 @@ impl State {
     fn owner(&self, ino: Ino, inode: &Inode) -> Option<String> {
         let holder = self.locks.held(ino).find(|lock| lock.mode == LockMode::Exclusive).map(|lock| lock.session);
         match holder.unwrap_or(inode.creator) {
+            // No session has created the inode, as for the root.
             SessionId(0) => None,
             session => Some(self.session_text(session)),
         }
@@ -145,6 +153,7 @@ impl State {
             LockMode::Exclusive => "exclusive",
             LockMode::Unlock => "unlock",
         };
+        // A lock that extends to the end of the file has no end.
         let end = if lock.range.end == u64::MAX { Value::Null } else { lock.range.end.into() };
         json!({
             "state": state, "family": family, "mode": mode, "start": lock.range.start, "end": end,
