@@ -1,7 +1,10 @@
-//! What to rewrite on disks that are nearly full.
+//! What to defragment on disks that are nearly full.
 //!
-//! A body may be spread over many windows, and is freed only when the last of them is rewritten. Nearly full disks
-//! cannot wait for that. So here whole bodies are chosen, and all extents that use them are rewritten together.
+//! A body keeps all its disk space while any of its bytes is used. A *rewrite* copies the used bytes into a new body,
+//! so that the old body can be freed. Usually the leader rewrites one mebibyte of a file at a time. But the extents of
+//! one body may be spread over many such ranges, and the body is freed only when the last of them is rewritten. Nearly
+//! full disks cannot wait for that. So here whole bodies are chosen, and all extents that use them are rewritten
+//! together.
 
 use super::policy::{GAIN_BYTES_MIN, RewritePolicy, commands, copied};
 use crate::{LogIndex, Rewrite};
@@ -21,11 +24,13 @@ struct Candidate {
 }
 
 impl RewritePolicy<'_> {
-    /// The rewrites that free most, of the bodies up to the entry `last`. Together they write at most `budget` bytes.
-    /// This visits all extents.
+    /// The rewrites that free most for the bytes that they write. Only the bodies up to the entry `last` are
+    /// considered, and the rewrites together write at most `budget` bytes. This visits all extents.
     pub fn rewrites_for_full_disks(&self, last: LogIndex, mut budget: u64) -> Vec<Rewrite> {
         let bodies = self.state.derived.bodies.range(..=last);
         let candidates = bodies.filter_map(|(index, used_bytes)| self.candidate(*index, *used_bytes));
+
+        // Choose the emptiest bodies, until the next one exceeds the budget.
         let mut chosen = BTreeSet::new();
         for Candidate { index, used_bytes, .. } in candidates.sorted_unstable() {
             let Some(left) = budget.checked_sub(used_bytes) else { break };
@@ -33,6 +38,7 @@ impl RewritePolicy<'_> {
             chosen.insert(index);
         }
 
+        // Find the extents that use these bodies, and pack those of each file into commands.
         let users = self.state.extents.iter().filter(|(_, extent)| chosen.contains(&extent.index));
         let mut rewrites = Vec::new();
         for (ino, extents) in &users.chunk_by(|((ino, _), _)| *ino) {

@@ -5,8 +5,8 @@
 //! 1 MiB. The body still takes 1 MiB on each disk, of which all but 4 KiB is *dead*. A *rewrite* copies the last page
 //! into a new body, so that the old body can be freed.
 //!
-//! Files are examined in *windows* of one mebibyte. Nothing here is replicated: only the leader chooses, and a wrong
-//! choice costs work or space, but never data.
+//! Files are examined in *windows*, which are ranges of one mebibyte. Only the leader chooses what to rewrite, so
+//! nothing here is replicated. A wrong choice costs work or space, but never data.
 //!
 //! | file | question |
 //! |---|---|

@@ -1,18 +1,22 @@
-//! Whether the extents in one window of a file are worth a rewrite.
+//! Whether the extents in one *window*, a mebibyte of a file, are worth a rewrite.
+//!
+//! A *rewrite* copies extents into one new body. That helps in two ways. It frees the *dead* bytes of the old bodies,
+//! which no file uses any more. And it *joins* adjacent extents into one, which saves memory and makes reads faster.
 //!
 //! Rewriting every window after every small write would copy far more than clients write. So the extents of a window
-//! are grouped by their bodies, and the largest groups stay in place, until one of two rules holds for the other
-//! groups. For example, a window has one body of 900 KiB, and 100 small appends after it. Only the appends are
-//! rewritten.
+//! are grouped by their bodies, and the groups are sorted from the largest to the smallest. The longest tail of this
+//! list that satisfies one of the following rules is rewritten, and the larger groups stay in place. For example, a
+//! window has one body of 900 KiB, and 100 small appends after it. Only the appends are rewritten.
 //!
 //! 1. The rewrite frees as much as it writes, or a third of that if the file is idle. This rule causes little copying,
 //!    because only writes of clients make bytes dead.
 //! 2. The rewrite joins many extents, and no body has more than two fifths of the bytes. This rule causes little
-//!    copying, because each byte moves into a much larger body.
+//!    copying, because each byte moves into a much larger body, which can happen only a few times.
 //!
 //! A body that a copy of the file or a manual snapshot shares is not freed, so its rewrite stores the bytes once more.
-//! Those bytes count against the freed bytes, and no rewrite may take more space than it frees. Scheduled snapshots are
-//! deleted automatically, so what they share is rewritten while there is [`SpareCapacity`].
+//! Those bytes count against the freed bytes, and no rewrite may take more space than it frees. A scheduled snapshot
+//! keeps its bodies too, but only until it is deleted automatically. So such bodies count as freed, and are rewritten
+//! while the cluster has [`SpareCapacity`].
 
 use crate::state::State;
 use crate::state::records::Extent;
@@ -44,9 +48,10 @@ pub struct Window {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpareCapacity {
     Plenty,
-    /// Snapshots may take no more memory, so the bodies that they share are not rewritten.
+    /// Snapshots may take no more memory. Replacing an extent that a snapshot shares takes memory, so the bodies of
+    /// snapshots are not rewritten.
     NoMemory,
-    /// The disks are nearly full, so only those bodies are rewritten that become dead at once.
+    /// The disks are nearly full, so a body is rewritten only if that frees the body at once.
     NoSpace,
 }
 
@@ -55,6 +60,7 @@ pub struct RewritePolicy<'a> {
     pub state: &'a State,
     /// Returns the length of a body, or `None` if the body cannot be read.
     pub body_length: &'a dyn Fn(LogIndex) -> Option<u32>,
+    /// What the cluster can afford now.
     pub room: SpareCapacity,
     /// A file is idle if it was not written after this entry.
     pub rested: LogIndex,
@@ -67,7 +73,7 @@ pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
     /// The freed bytes for each hundred that are written.
     pub gain_percent: i64,
-    /// The file is being written.
+    /// The file is not idle.
     pub is_busy: bool,
     /// The window is worth a rewrite only once the file is idle.
     pub(super) needs_idle_file: bool,
@@ -83,9 +89,9 @@ struct Tally {
     extents: i64,
     /// How many extents fewer there would be after a rewrite.
     joins: i64,
-    /// The extents' share of the dead bytes in their bodies, which a rewrite would free. The value is negative if a
-    /// rewrite would store shared bytes once more.
-    dead: i64,
+    /// The disk space that a rewrite would save: the extents' share of the dead bytes in their bodies. The value is
+    /// negative if a rewrite would store shared bytes once more.
+    saved: i64,
     /// A snapshot uses one of the bodies.
     is_in_snapshot: bool,
 }
@@ -106,9 +112,10 @@ impl Window {
 }
 
 impl RewritePolicy<'_> {
-    /// Whether the file is in the hidden directory of a restore. The restore compares the extents of its copies with
-    /// those of the live files, so the copies must not be rewritten yet.
+    /// Whether the file belongs to a running restore, which builds its copies under a hidden name. The restore compares
+    /// the extents of its copies with those of the live files, so the copies must not be rewritten yet.
     pub(super) fn is_being_restored(&self, ino: Ino) -> bool {
+        // The name of the file, and the names of all directories above it.
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());
         names.any(|(_, name)| name.as_bytes().starts_with(RestoreStep::HIDDEN.as_bytes()))
     }
@@ -128,9 +135,10 @@ impl RewritePolicy<'_> {
         let groups = self.groups(&extents);
         let is_idle = self.is_idle(ino);
         let choice_now = choose(&groups, is_idle);
+        // A window that is not worth a rewrite now may be worth one once its file is idle.
         let needs_idle_file = choice_now.is_none();
-        let once_idle = true;
-        let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, once_idle))?;
+        let as_if_idle = true;
+        let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, as_if_idle))?;
 
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(staying).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
@@ -138,10 +146,11 @@ impl RewritePolicy<'_> {
         Some(FragmentedWindow { rewrites: commands(ino, extents), gain_percent, is_busy: !is_idle, needs_idle_file })
     }
 
-    /// Rewrite all readable extents, unless all of them come from rewrites since the file's last change.
+    /// For tests: rewrite all readable extents, unless all of them come from rewrites since the file's last change.
     fn examine_eagerly(&self, ino: Ino, mut extents: Vec<CopiedExtent>) -> Option<FragmentedWindow> {
         let version = self.state.inodes.get(&ino)?.version;
         extents.retain(|extent| (self.body_length)(extent.index).is_some());
+        // A rewrite leaves the version alone, so only rewrites make extents that are newer than the version.
         let needs_rewrite = extents.iter().any(|extent| extent.index <= version);
         needs_rewrite.then(|| FragmentedWindow {
             rewrites: commands(ino, extents),
@@ -151,8 +160,9 @@ impl RewritePolicy<'_> {
         })
     }
 
-    /// Group the extents by their bodies, and leave out the bodies that must stay. The groups that should rather stay
-    /// come first: those that a rewrite would store once more, and then those with the most bytes.
+    /// Group the extents by their bodies, and leave out the bodies that must stay. A rewrite takes groups from the end
+    /// of the list, so the groups that should rather stay come first: those whose rewrite would cost space, and then
+    /// those with the most bytes.
     fn groups(&self, extents: &[CopiedExtent]) -> Vec<(LogIndex, Tally)> {
         let mut by_body = BTreeMap::<LogIndex, Tally>::new();
         for extent in extents {
@@ -161,22 +171,25 @@ impl RewritePolicy<'_> {
         }
         let mut groups: Vec<_> = by_body
             .into_iter()
-            .filter_map(|(index, group)| Some((index, self.with_dead_bytes(index, group)?)))
+            .filter_map(|(index, group)| Some((index, self.with_saved_bytes(index, group)?)))
             .collect();
-        groups.sort_by_key(|(_, group)| (group.dead >= 0, Reverse(group.bytes)));
+        // `false` sorts first.
+        groups.sort_by_key(|(_, group)| (group.saved >= 0, Reverse(group.bytes)));
         count_joins(&mut groups, extents);
         groups
     }
 
     /// Complete the tally for the extents of one body. `None` if the body must stay, because it cannot be read, or
     /// because the spare capacity does not allow its rewrite.
-    fn with_dead_bytes(&self, index: LogIndex, group: Tally) -> Option<Tally> {
+    fn with_saved_bytes(&self, index: LogIndex, group: Tally) -> Option<Tally> {
         let stored = i64::from((self.body_length)(index)?).saturating_add(RECORD_BYTES);
+        // The bytes of all extents that use the body, in any window and any file.
         let used = i64::try_from(*self.state.derived.bodies.get(&index)?).ok()?;
         let is_in_snapshot = self.state.is_in_snapshot(index);
         let is_affordable = match self.room {
             SpareCapacity::Plenty => true,
             SpareCapacity::NoMemory => !is_in_snapshot,
+            // The body is freed at once only if this group is its last user.
             SpareCapacity::NoSpace => !is_in_snapshot && used == group.bytes,
         };
         if !is_affordable {
@@ -188,13 +201,14 @@ impl RewritePolicy<'_> {
         let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
         let is_in_manual_snapshot = manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index));
         let freed = if is_in_manual_snapshot { 0 } else { stored };
-        let dead = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
-        Some(Tally { largest: group.bytes, dead, is_in_snapshot, ..group })
+        let saved = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
+        Some(Tally { largest: group.bytes, saved, is_in_snapshot, ..group })
     }
 }
 
-/// Count the joins of the groups. Two adjacent extents are joined if both are rewritten. A rewrite takes groups from
-/// the end of the list, so the join counts for the earlier one of their two groups.
+/// Count the joins of the groups. Two adjacent extents are joined if the groups of both are rewritten. A rewrite takes
+/// a tail of the list, so if it takes the earlier of the two groups, it takes the later one too. The join therefore
+/// counts for the earlier group.
 fn count_joins(groups: &mut [(LogIndex, Tally)], extents: &[CopiedExtent]) {
     let positions: BTreeMap<LogIndex, usize> = groups.iter().map(|(index, _)| *index).zip(0..).collect();
     let neighbours = extents.iter().zip(extents.iter().skip(1));
@@ -212,11 +226,12 @@ fn count_joins(groups: &mut [(LogIndex, Tally)], extents: &[CopiedExtent]) {
 fn choose(groups: &[(LogIndex, Tally)], is_idle: bool) -> Option<Choice> {
     let mut rewritten = Tally::default();
     let mut choice = None;
+    // The tail grows from the end of the list, so a later choice is a longer one.
     for (staying, (_, group)) in groups.iter().enumerate().rev() {
         rewritten = rewritten.plus(*group);
         let is_whole = staying == 0;
         let is_worthwhile = rewritten.frees_enough(is_idle, is_whole) || rewritten.joins_enough();
-        if rewritten.dead >= 0 && is_worthwhile {
+        if rewritten.saved >= 0 && is_worthwhile {
             choice = Some(Choice { staying, rewritten });
         }
     }
@@ -230,14 +245,14 @@ impl Tally {
             largest: self.largest.max(other.largest),
             extents: self.extents.saturating_add(other.extents),
             joins: self.joins.saturating_add(other.joins),
-            dead: self.dead.saturating_add(other.dead),
+            saved: self.saved.saturating_add(other.saved),
             is_in_snapshot: self.is_in_snapshot || other.is_in_snapshot,
         }
     }
 
     /// The bytes that a rewrite frees, plus the worth of the extents that it saves.
     fn gain(&self) -> i64 {
-        self.dead.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
+        self.saved.saturating_add(self.joins.saturating_mul(EXTENT_BYTES))
     }
 
     /// The first rule: whether the gain is worth the written bytes. `is_whole` says that all groups of the window are
@@ -269,10 +284,11 @@ pub(super) fn copied(start: u64, &Extent { length, index, offset }: &Extent) -> 
     CopiedExtent { start, length, index, offset }
 }
 
-/// Pack extents of one file into as many commands as their number and their bytes need. No extent is cut, because the
-/// rest of its body would be fragmented next.
+/// Pack extents of one file into as many commands as their number and their bytes need. No extent is split between two
+/// commands, because the first command would leave the old body partly dead, and so fragmented.
 pub(super) fn commands(ino: Ino, extents: impl IntoIterator<Item = CopiedExtent>) -> Vec<Rewrite> {
     let mut rewrites = Vec::<Rewrite>::new();
+    // The bytes of the last command, including the extent that is being added.
     let mut bytes = 0_usize;
     for extent in extents {
         bytes = bytes.saturating_add(extent.length as usize);

@@ -1,13 +1,19 @@
-//! Keeps the list of fragmented windows up to date.
+//! Keeps the leader's list of fragmented windows up to date.
+//!
+//! A *window* is one mebibyte of a file. It is fragmented if it has many small extents, or if its bodies contain many
+//! *dead* bytes, which no file uses. A [`RewritePolicy`] decides whether a window is worth a *rewrite*, which copies
+//! its data into a new body.
 //!
 //! The tracker compares the state with the one that it saw last, and examines only the windows whose extents have
 //! changed. So its work grows with the changes.
 //!
-//! But a change can also fragment a window that has not changed. For example, two files share a body, and one file is
-//! deleted. The bytes of that file are now *stranded*: dead, in a body that the other file keeps. An index of the users
-//! of each body would find the other file, but would take memory on all nodes. Instead, the tracker visits all extents
-//! again when so many bytes are stranded that the visit costs little beside them. It also visits all extents at the
-//! beginning, and when more may be rewritten than before.
+//! But a change can also fragment a window that has not changed. For example, two files use different parts of one
+//! body, and one file is deleted. The bytes of that file are now *stranded*: dead, in a body that the other file keeps.
+//! An index of the users of each body would find the other file, but would take memory on all nodes. Instead, the
+//! tracker visits all extents again once enough bytes are stranded to be worth that work.
+//!
+//! The tracker also visits all extents at its first update, and when the policy may decide differently about unchanged
+//! windows: after snapshots were deleted, and when the cluster's [`SpareCapacity`] of memory and disks has changed.
 
 use super::policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 use crate::Ino;
@@ -25,9 +31,10 @@ pub struct FragmentationTracker {
     seen: Option<(State, SpareCapacity)>,
     /// The bytes that were stranded since the last visit of all extents.
     stranded: u64,
-    /// The windows that are worth a rewrite now, each with its [`FragmentedWindow::gain_percent`].
+    /// The windows that are worth a rewrite now, each with its *gain*: the freed bytes for each hundred written ones.
     due: BTreeMap<Window, i64>,
-    /// The fragmented windows that must wait until their file is idle, and is no part of a running restore.
+    /// The fragmented windows that must wait, by file. Some are worth a rewrite only once their file is idle, which
+    /// means that it has not been written for a while. Others belong to a restore that is still running.
     waiting: BTreeMap<Ino, BTreeSet<Window>>,
 }
 
@@ -36,10 +43,11 @@ impl FragmentationTracker {
     pub fn update(&mut self, policy: &RewritePolicy) -> bool {
         let state = policy.state;
         let last_update = self.seen.replace((state.clone(), policy.room));
-        if let Some((old, old_room)) = last_update {
+        if let Some((old, old_capacity)) = last_update {
             self.stranded = self.stranded.saturating_add(stranded_bytes(&old, state));
             let has_stranded_much = self.stranded > state.extent_count().saturating_mul(STRANDED_BYTES_PER_EXTENT);
-            let needs_full_visit = old_room != policy.room || has_stranded_much || has_lost_snapshots(&old, state);
+            let has_other_capacity = old_capacity != policy.room;
+            let needs_full_visit = has_other_capacity || has_stranded_much || has_lost_snapshots(&old, state);
             if !needs_full_visit {
                 self.examine_changes(policy, &old);
                 return false;
@@ -93,11 +101,17 @@ impl FragmentationTracker {
 /// The bytes that have died between two states, in the bodies that are still in use.
 fn stranded_bytes(old: &State, new: &State) -> u64 {
     let changed = old.derived.bodies.diff(&new.derived.bodies, None);
-    changed.filter_map(|(_, before, after)| before?.checked_sub(*after?)).fold(0, u64::saturating_add)
+    let newly_dead = changed.filter_map(|(_, used_before, used_after)| match (used_before, used_after) {
+        (Some(before), Some(after)) => before.checked_sub(*after),
+        // The body is new, or is no longer in use.
+        _ => None,
+    });
+    newly_dead.fold(0, u64::saturating_add)
 }
 
-/// Whether snapshots were deleted, so that more data may be rewritten. A schedule that only rotates does not count: its
-/// new snapshot has all that the live tree has.
+/// Whether a manual snapshot was deleted, or the number of snapshots has fallen. A snapshot keeps its bodies on disk,
+/// so its deletion can make further rewrites worthwhile. A schedule that only replaces its oldest snapshot does not
+/// count, because the new snapshot keeps all bodies of the live tree.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());
