@@ -4,16 +4,18 @@
 //! *grant*. Then another mount sends a `chmod`. This mount finds the grant, and notifies the kernel, which then asks
 //! for the attributes again.
 //!
-//! The notification has a side effect: the kernel discards the replies that are in flight, and their callers use the
-//! kernel's old copy of the attributes ([`inode`](super::inode)). Two rules ensure that the old copy is then still
-//! current:
+//! The notification has a side effect. The kernel discards each reply about the inode that it has not processed yet,
+//! and the thread that waits for such a reply uses the attributes that the kernel had before
+//! ([`inode`](super::inode)). Two rules ensure that those attributes are still current:
 //!
-//! * The kernel may cache only attributes that it certainly has already: they are
-//!   [settled](super::inode::KernelInode::settle) or [steady](super::inode::KernelInode::is_steady).
-//! * The mount notifies the kernel only of attributes with a grant, only once, and only within the lease of that grant.
+//! * The mount grants only attributes that the kernel certainly has already, from an earlier reply
+//!   ([`settle`](super::inode::KernelInode::settle), [`is_steady`](super::inode::KernelInode::is_steady)).
+//! * The mount sends the notification only for attributes with a grant, only once, and only while the lease lasts under
+//!   which it gave the grant. Any other notification could discard the very reply that brings a change.
 //!
 //! An entry of the log may touch only a name, and still change the inode with that name: an unlink changes the number
-//! of links, and a `Put` the size. So a grant also records the names on which the attributes depend.
+//! of links, and the command `Put` changes the size. So a grant records all *objects*, inodes and names, on which the
+//! attributes depend.
 
 use super::expiring::Expiring;
 use super::inodes::KernelInodes;
@@ -27,7 +29,7 @@ use std::time::{Duration, Instant};
 
 /// The kernel may not cache attributes that depend on more objects than this, as with many hard links.
 const DEPENDENCIES_MAX: usize = 16;
-/// How often the mount checks whether the kernel has processed a reply with a new inode.
+/// The pause before a notification is sent again, if the kernel did not have the inode yet.
 const PROCESS_POLL: Duration = Duration::from_micros(50);
 
 /// The grants for attributes.
@@ -43,13 +45,14 @@ impl CachedAttributes {
         CachedAttributes { inodes, notifier, dependents: Mutex::default() }
     }
 
-    /// Record that the kernel gets settled or steady attributes. Returns how long it may cache them.
+    /// Record a grant for the attributes of this inode, which the kernel must have already. Returns how long the kernel
+    /// may cache them. `validity`: how long the lease lasts, and on which objects the attributes depend.
     pub fn grant(&self, ino: Ino, validity: &Validity) -> Duration {
         let Validity { time, dependencies } = validity;
         let mut dependents = self.dependents.lock();
         let now = Instant::now();
 
-        // A change could not find a grant that is not recorded completely, so the kernel may then cache nothing.
+        // If a dependency is not recorded, its change would not revoke the grant. The kernel may then cache nothing.
         if dependencies.len() > DEPENDENCIES_MAX {
             return Duration::ZERO;
         }
@@ -59,20 +62,22 @@ impl CachedAttributes {
                 return Duration::ZERO;
             }
         }
-        let granted = self.inodes.with(ino, |inode| inode.note_grant(now + *time));
-        if granted.is_none() {
+        let is_known = self.inodes.with(ino, |inode| inode.note_grant(now + *time)).is_some();
+        if !is_known {
             return Duration::ZERO;
         }
 
+        // The kernel counts the time from when the thread processes the reply. Leave a margin for that delay.
         time.saturating_sub(ATTRIBUTE_SCHEDULING_TIME).min(ATTRIBUTE_CACHE_TIME)
     }
 
-    /// Have the kernel drop the attributes that depend on these objects. `None`: all, and the lease may have ended.
+    /// Have the kernel drop the attributes that depend on these objects. With `None`, it drops all attributes. Only in
+    /// that case may the lease have ended.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         let dependents = self.dependents.lock().take(objects);
         let deadline = Instant::now() + ATTRIBUTE_SCHEDULING_TIME;
         for ino in dependents {
-            let Some(lease_end) = self.inodes.with(ino, |inode| inode.revoke_grant()).flatten() else { continue };
+            let Some(lease_end) = self.inodes.and_then(ino, |inode| inode.revoke_grant()) else { continue };
             let is_within_lease = objects.is_some() || lease_end > Instant::now();
             if is_within_lease {
                 self.notify(ino, deadline);
@@ -80,8 +85,11 @@ impl CachedAttributes {
         }
     }
 
-    /// Send the notification that drops the attributes. The kernel may have evicted the inode just before the reply
-    /// with the grant, and creates it again only when it processes that reply. So retry until the deadline.
+    /// Send the notification that drops the attributes.
+    ///
+    /// The kernel may have evicted the inode just before the reply with the grant. It creates the inode again only when
+    /// it processes that reply, and until then the notification has no effect. So retry until the notification finds
+    /// the inode, the kernel sends `forget` for it, or the deadline passes.
     fn notify(&self, ino: Ino, deadline: Instant) {
         let is_forgotten = || self.inodes.with(ino, |_| ()).is_none();
         loop {

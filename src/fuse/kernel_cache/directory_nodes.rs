@@ -1,19 +1,20 @@
 //! Chooses the FUSE node id of each directory, so that the kernel can follow when another mount moves a directory.
 //!
-//! The kernel knows a directory as a *node*, whose id is usually the inode number, and allows that node only one name.
-//! Suppose that another mount renames `a/d` to `b/d`. When a lookup then finds `d` in `b`, the kernel must move the
-//! node there. It does so only if two locks are free (`__d_unalias`), and they never are within a `rename` between
-//! directories. Otherwise the lookup fails with `ESTALE`, and the kernel repeats the system call once. The mount makes
-//! sure that this second try succeeds:
+//! The kernel knows a directory as a *node* (no node of the cluster), whose id is usually the inode number. It allows
+//! that node only one name. Suppose that another mount renames `a/d` to `b/d`. When a lookup then finds `d` in `b`, the
+//! kernel must move the node from `a` to `b` in its cache. The move needs two locks (`__d_unalias`). If one is taken,
+//! as it always is during a `rename` between directories, the lookup fails with `ESTALE`, and the kernel repeats the
+//! system call once. The mount makes sure that this second try succeeds:
 //!
-//! 1. The first lookup gets the known node, because working directories and watches follow a node that moves.
+//! 1. The first lookup gets the known node, so that the kernel tries the move. A move is best, because working
+//!    directories and inotify watches follow the node.
 //! 2. The kernel does not report whether the move has worked. But after a success, the thread's next request is about
-//!    that directory, whose attributes are not cached.
-//! 3. After any other request, the thread's lookups get a *duplicate* of each moved directory: the same inode with a
-//!    new node id, which the kernel need not move.
+//!    the moved directory, because the mount has not let the kernel cache its attributes.
+//! 3. Any other next request means that the move may have failed. The thread's lookups then get a *duplicate* of each
+//!    moved directory: the same inode with a new node id, which the kernel need not move.
 //!
-//! The kernel may cache no attributes of a directory with duplicates. So all duplicates are current, and `stat` shows
-//! the number of the inode.
+//! The kernel may cache no attributes of a directory with duplicates, so all duplicates are current. `stat` shows the
+//! same inode number for all of them.
 
 use super::expiring::Expiring;
 use super::inode::Caller;
@@ -23,8 +24,8 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A node id with this bit is that of a duplicate. Its low [`INODE_BITS`] are the inode, so that file handles stay
-/// valid. The bits in between number the duplicates.
+/// A node id with this bit is that of a duplicate. Its low [`INODE_BITS`] are the inode number, so that an NFS file
+/// handle with this id still leads to the inode. The bits in between number the duplicates.
 const DUPLICATE: u64 = 1 << 63;
 const INODE_BITS: u32 = 52;
 const DUPLICATES_MAX: u64 = DUPLICATE >> INODE_BITS;
@@ -39,7 +40,7 @@ pub struct DirectoryNodes(Mutex<NodeTable>);
 struct NodeTable {
     /// The nodes of each directory, in the order in which they were placed in a parent.
     directories: HashMap<Ino, Vec<Node>>,
-    /// The move that the kernel is trying for each thread.
+    /// By thread id: the move that the kernel is trying for that thread.
     moves: Expiring<u32, Move>,
     /// The threads whose move may have failed, so that the kernel repeats their system call.
     retrying: Expiring<u32, ()>,
@@ -54,7 +55,8 @@ struct Move {
 #[derive(Clone, Copy)]
 struct Node {
     id: INodeNo,
-    /// Where the kernel has the node. `None`: it was found by a file handle, and the kernel can attach it anywhere.
+    /// Where the kernel has the node. `None`: no lookup by name has found it yet, as with an NFS file handle, so the
+    /// kernel can attach it anywhere without a move.
     parent: Option<INodeNo>,
     /// The kernel has tried to move the node out of `parent`, and the outcome is unknown.
     may_have_left: bool,
@@ -69,8 +71,8 @@ struct Node {
 pub enum Route {
     /// By its name in this parent.
     Name { parent: INodeNo },
-    /// By name, for the [replay process](crate::replay). It gets no duplicate, because its events must reach the
-    /// watched node.
+    /// By name, for the [replay process](crate::replay), which raises the inotify events for changes of other mounts.
+    /// That process gets no new duplicate, because programs watch the existing node.
     Replay { parent: INodeNo },
     /// As `.` of this node.
     Itself(INodeNo),
@@ -93,7 +95,8 @@ pub fn inode_of(INodeNo(id): INodeNo) -> Ino {
 impl DirectoryNodes {
     /// Choose the node for a reply with this directory, and count that reply.
     pub fn node_for_reply(&self, ino: Ino, route: Route, caller: Caller) -> INodeNo {
-        // The root, snapshots and placeholders do not move.
+        // The root never moves. Neither do the directories with larger numbers: those in `.snapshots`, and those that
+        // the mount makes up for the replay process.
         if ino == Ino::ROOT || ino.0 >> INODE_BITS != 0 {
             return INodeNo(ino.0);
         }
@@ -123,12 +126,12 @@ impl DirectoryNodes {
     /// This mount has renamed an inode from one parent to another.
     pub fn note_rename(&self, ino: Ino, from: INodeNo, to: INodeNo) {
         let mut table = self.0.lock();
-        if let Some(node) = table.nearest(ino, from) {
+        if let Some(node) = table.in_parent_or_newest(ino, from) {
             table.place(node.id, to);
         }
     }
 
-    /// The kernel has forgotten so many replies with this node.
+    /// The kernel has sent `forget` for this number of replies with the node. The node is removed when none is left.
     pub fn forget(&self, id: INodeNo, lookups: u64) {
         let directories = &mut self.0.lock().directories;
         let Some(nodes) = directories.get_mut(&inode_of(id)) else { return };
@@ -159,19 +162,23 @@ impl NodeTable {
     /// The node with which to answer a lookup that has found this directory in `parent`.
     fn choose(&mut self, ino: Ino, parent: INodeNo, caller: Caller, duplicates: Duplicates) -> INodeNo {
         // The kernel needs no move if the directory is new to it, has no parent yet, or is already in this parent.
-        let nearest = self.nearest(ino, parent);
-        let Some(node) = nearest.filter(|node| node.parent.is_some()) else {
-            let id = nearest.map_or(INodeNo(ino.0), |node| node.id);
-            self.place(id, parent);
-            return id;
+        let Some(node) = self.in_parent_or_newest(ino, parent) else {
+            self.place(INodeNo(ino.0), parent);
+            return INodeNo(ino.0);
         };
+        if node.parent.is_none() {
+            self.place(node.id, parent);
+            return node.id;
+        }
         if node.parent == Some(parent) && !node.may_have_left {
             return node.id;
         }
 
-        // The kernel refuses to move a directory below itself with ELOOP, and does not try again.
+        // The move must not be tried if this is already the kernel's second try. Nor if the kernel still has `parent`
+        // below the directory: it would fail with ELOOP, and not try again.
         let move_would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
-        // A move between two duplicates of its parent would change the `..` of all who work in the directory.
+        // If `parent` has duplicates, the directory may be known in another one of them. It gets a duplicate of its own
+        // here, because a move would change the `..` of all processes that work in the directory.
         let is_duplicate_of_parent = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
         let is_in_duplicate = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_duplicate_of_parent));
         let needs_duplicate = move_would_fail || is_in_duplicate;
@@ -183,8 +190,8 @@ impl NodeTable {
             return duplicate;
         }
 
-        // Let the kernel try the move. But a lookup that has overlapped a rename of this mount may have found the old
-        // name, so it records no move.
+        // Let the kernel try the move. If the node was placed after this lookup arrived, as by a rename of this mount,
+        // the lookup may have found the old name. So `parent` is then not recorded as the target of a move.
         if caller.arrived > node.placed {
             self.node(node.id).may_have_left = true;
             self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
@@ -202,8 +209,8 @@ impl NodeTable {
         self.directories.get(&ino).map_or(&[], Vec::as_slice)
     }
 
-    /// The node of a directory in this parent, or else its newest one.
-    fn nearest(&self, ino: Ino, parent: INodeNo) -> Option<Node> {
+    /// The node of a directory in this parent, or else the node that was placed last.
+    fn in_parent_or_newest(&self, ino: Ino, parent: INodeNo) -> Option<Node> {
         let nodes = self.nodes(ino);
         nodes.iter().rfind(|node| node.parent == Some(parent)).or(nodes.last()).copied()
     }
@@ -230,7 +237,7 @@ impl NodeTable {
     /// Whether `upper` is `lower` or one of its ancestors in the kernel.
     fn is_above(&self, upper: INodeNo, lower: INodeNo) -> bool {
         let parent_of = |id: &INodeNo| self.nodes(inode_of(*id)).iter().find(|node| node.id == *id)?.parent;
-        // The walk needs a limit, because records of uncertain moves may form a circle.
+        // The walk needs a limit: after moves with an unknown outcome, the recorded parents may form a cycle.
         let mut ancestors = std::iter::successors(Some(lower), parent_of).take(self.directories.len());
         ancestors.any(|id| id == upper)
     }

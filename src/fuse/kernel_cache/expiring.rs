@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-/// More than a mount can answer in the time for which the kernel caches an answer.
+/// The limit of entries. Most entries record an answer that the kernel caches for a short time, and a mount cannot give
+/// so many answers within that time.
 const ENTRIES_MAX: usize = 100_000;
 /// How often expired entries are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,7 +51,7 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
         self.entries.remove(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
     }
 
-    /// Remove these keys, and return their values that have not expired. `None`: all keys.
+    /// Remove these keys, or all keys if `keys` is `None`. Returns the removed values that had not expired.
     pub fn take(&mut self, keys: Option<&[K]>) -> Vec<V> {
         let now = Instant::now();
         match keys {

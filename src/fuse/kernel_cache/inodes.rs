@@ -1,4 +1,6 @@
-//! The table of the inodes that the kernel knows, with a [`KernelInode`] for each.
+//! The table of the inodes that the kernel knows. Each has a *record*, a [`KernelInode`], of the attributes and pages
+//! that the kernel may have cached. A record is created for the first reply with the inode, and is removed when the
+//! kernel sends `forget`.
 
 use super::inode::KernelInode;
 use crate::mount::root::Root;
@@ -14,7 +16,8 @@ pub struct KernelInodes {
     inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
 }
 
-/// A [resize](KernelInode::begin_resize) lasts while this exists, however its request ends.
+/// Marks a truncation or an allocation that may extend a file, a [resize](KernelInode::begin_resize), as running.
+/// Dropping the guard ends the resize, even if the request fails or is cancelled.
 pub struct ResizeGuard {
     inodes: Arc<KernelInodes>,
     ino: Ino,
@@ -32,19 +35,27 @@ impl KernelInodes {
         Arc::new(KernelInodes { root, inodes: Mutex::default() })
     }
 
-    /// Record attributes that the kernel is about to get, and `then` use the inode's record. The kernel must already
-    /// know the inode, or a lookup of it must be counted. Otherwise nothing would remove the record again.
-    pub fn learn<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
+    /// Store attributes that the cluster has returned in the inode's record, and `then` use the record.
+    ///
+    /// A missing record is created, and only the kernel's `forget` removes it again. So call this only for an inode
+    /// that the kernel knows, or whose lookup the mount has already counted for a reply.
+    pub fn note_attributes_then<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
         let mut inodes = self.inodes.lock();
         let now = Instant::now();
-        let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found, now))).at(now);
-        inode.learn(found);
+        let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found, now)));
+        inode.at(now);
+        inode.note_attributes(found);
         then(inode)
     }
 
     /// Use the record of an inode. `None`: the kernel does not know the inode.
     pub fn with<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> T) -> Option<T> {
         self.inodes.lock().get_mut(&ino).map(|inode| then(inode.at(Instant::now())))
+    }
+
+    /// As [`KernelInodes::with`], for a closure that may return `None` itself.
+    pub fn and_then<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> Option<T>) -> Option<T> {
+        self.with(ino, then)?
     }
 
     pub fn begin_resize(self: &Arc<Self>, ino: Ino, tid: u32) -> ResizeGuard {

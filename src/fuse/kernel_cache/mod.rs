@@ -8,8 +8,10 @@
 //! request. It cannot see their effect, so it records what it has sent, and infers what the kernel may have.
 //! [`inode`] explains that for attributes and pages, and [`names`] for names. docs/kernel.md lists all rules.
 //!
-//! Invariant: the kernel may cache an answer only while the mount has a record of that permission, a *grant*. A change
-//! finds the grant, and ends it or waits for its end.
+//! Invariant: the kernel may cache attributes or a name only while the mount has a record of that permission, a
+//! *grant*. Before a change completes, the mount looks for the grants that the change affects. It revokes a grant for
+//! attributes with a notification. It cannot revoke a grant for a name. Such a name is then *in doubt*, and the mount
+//! keeps the kernel from using it until the name has proved right or has expired.
 
 mod attributes;
 pub mod directory_nodes;
@@ -44,13 +46,14 @@ pub struct KernelCache {
     directory_nodes: Arc<DirectoryNodes>,
     attributes: CachedAttributes,
     names: Option<Arc<CachedNames>>,
-    /// The searches of directories that the kernel may have permitted by old permissions.
+    /// The lookups whose permission the mount must check again, because the kernel may have checked them against an
+    /// outdated mode or owner of the directory.
     rechecks: Mutex<Expiring<Search, ()>>,
     notifier: Arc<Notifier>,
     refresher: Option<Refresher>,
 }
 
-/// A thread's lookup in a directory, as a user.
+/// Identifies the lookups that one thread makes in one directory, with one user id.
 #[derive(PartialEq, Eq, Hash)]
 struct Search {
     directory: Ino,
@@ -70,7 +73,8 @@ impl KernelCache {
         let directory_nodes = Arc::new(DirectoryNodes::default());
         let notifier =
             Arc::new(Notifier { device: connection, root: root.clone(), directory_nodes: directory_nodes.clone() });
-        // The replay process of `notify` must get other answers than programs do.
+        // With the option `notify`, a helper process repeats the changes of other mounts, to raise inotify events. Its
+        // lookups get the names from before each change. If the kernel cached names, programs would see those too.
         let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
         KernelCache {
             attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
@@ -105,35 +109,41 @@ impl KernelCache {
         self.names.as_ref().map_or(Duration::ZERO, |names| names.time)
     }
 
-    /// `None`: before Linux 5.9, or without `/proc`.
+    /// The thread that lowers the kernel's size of a file that has shrunk. `None`: before Linux 5.9, or without
+    /// `/proc`.
     pub fn refresher(&self) -> Option<&Refresher> {
         self.refresher.as_ref()
     }
 
-    /// Record that the kernel may cache these attributes, and return for how long ([`CachedAttributes::grant`]). The
-    /// time is zero for a directory with a [name in doubt](names): the kernel must ask before each use of that name.
+    /// Record that the kernel may cache the attributes of this inode, and return for how long.
+    ///
+    /// The time is zero for a directory that has a name in doubt. The kernel must then ask for the directory's
+    /// attributes before each use of that name, and the mount can delay the reply.
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
         let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
         if has_doubted_names { Duration::ZERO } else { self.attributes.grant(ino, validity) }
     }
 
-    /// These objects are about to change, and the proxy has dropped its answers about them. `None`: all objects.
+    /// These inodes and names are about to change. Put the cached names among them in doubt, and revoke the grants for
+    /// the attributes that depend on them. `None`: anything may change.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
-            names.touch(objects);
+            names.doubt(objects);
         }
         self.attributes.invalidate(objects);
     }
 
-    /// Called after [`KernelCache::invalidate`] if the change may be another client's.
+    /// Called after [`KernelCache::invalidate`] if the change may be another client's. Such a change also puts the
+    /// names of the changing inodes in doubt, so the kernel must drop the attributes of their parent directories.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
-            let parents = names.touch_by_other(objects);
+            let parents = names.note_change_by_other(objects);
             self.attributes.invalidate(Some(&parents));
         }
     }
 
-    /// The next lookup of this caller in the directory must check the permissions again.
+    /// Record that the mount must check the permission for this thread's next lookup in the directory. The record
+    /// expires at `until`.
     pub fn note_recheck(&self, directory: Ino, tid: u32, uid: u32, until: Instant) {
         self.rechecks.lock().insert(Search { directory, tid, uid }, (), until);
     }

@@ -20,11 +20,15 @@ const NOTIFY_STORE: u32 = 4;
 const NOTIFY_PRUNE: u32 = 9;
 /// `struct fuse_out_header`, in bytes.
 const HEADER_BYTES: usize = 16;
-/// Limit of inodes in one message.
+/// Limit of the nodes in one `FUSE_NOTIFY_PRUNE`.
 const INODES_MAX: usize = 4096;
 /// Limit of the bytes that one message claims to store. A system call writes less than 2 GiB.
 const STORE_BYTES_MAX: u64 = 1 << 30;
+/// The offset -1 in `FUSE_NOTIFY_INVAL_INODE`, with which the kernel drops no pages.
+const KEEP_PAGES: u64 = u64::MAX;
 
+/// Sends the notifications of one mount. They name an inode by its FUSE *node id*. That is the inode number, except for
+/// the root of the mount, and for directories that the kernel knows under [several ids](super::directory_nodes).
 pub struct Notifier {
     /// The open FUSE device.
     pub(super) device: OwnedFd,
@@ -33,10 +37,9 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Drop the attributes and access lists of an inode. `false`: the kernel does not know the inode.
+    /// Drop the cached attributes and ACLs of an inode. Returns `false` if the kernel does not know the inode.
     pub fn drop_attributes(&self, ino: Ino) -> bool {
-        // With the offset -1, the kernel leaves the pages alone.
-        self.invalidate(ino, u64::MAX) != Err(Errno::NOENT)
+        self.invalidate(ino, KEEP_PAGES) != Err(Errno::NOENT)
     }
 
     /// Drop the attributes of a file, and its pages from this offset on. Blocks until the pages that are being read
@@ -48,14 +51,15 @@ impl Notifier {
 
     fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
         let node = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
-        // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. 0 means up to the end.
+        // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. The length 0 means up to the end.
         self.send(NOTIFY_INVAL_INODE, &[node, offset, 0].map(u64::to_ne_bytes).concat())
     }
 
     /// Tell the kernel that a file has at least this size. May block until a page that is being read has arrived.
     ///
-    /// FUSE has no message that only raises a size. So this one claims to store bytes that end at `size`, from a null
-    /// pointer. The kernel raises the size, locks the first page, and then fails without changing the page.
+    /// FUSE has no message that only raises a size. So this sends `FUSE_NOTIFY_STORE` for a range that ends at `size`,
+    /// with a null pointer as the data. The kernel raises the size first. It then locks the first page of the range,
+    /// fails to read the data, and leaves the page unchanged.
     pub fn extend(&self, ino: Ino, size: u64) {
         let length = size.min(STORE_BYTES_MAX) as usize;
         // `struct fuse_notify_store_out`: the inode, the offset, the length, and padding.
@@ -70,16 +74,16 @@ impl Notifier {
         unsafe { libc::writev(self.device.as_raw_fd(), parts.as_ptr(), 2) };
     }
 
-    /// Drop those names of these inodes that no process uses. The kernel sends `forget` for an inode that has no names
-    /// left.
+    /// Ask the kernel to forget these inodes. It drops their cached names, except those that a process uses, and then
+    /// sends `forget` for each inode that has no cached name left.
     pub fn prune(&self, inodes: &[Ino]) {
         let nodes: Vec<INodeNo> = inodes.iter().flat_map(|ino| self.directory_nodes.ids(*ino)).collect();
-        for inodes in nodes.chunks(INODES_MAX) {
+        for chunk in nodes.chunks(INODES_MAX) {
             // `struct fuse_notify_prune_out`: the count and padding. The node ids follow.
-            let mut body = [inodes.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();
-            body.extend(inodes.iter().flat_map(|node| node.0.to_ne_bytes()));
+            let mut body = [chunk.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();
+            body.extend(chunk.iter().flat_map(|node| node.0.to_ne_bytes()));
             if let Err(errno) = self.send(NOTIFY_PRUNE, &body) {
-                tracing::debug!("cannot ask the kernel to forget {} inodes: {errno}", inodes.len());
+                tracing::debug!("cannot ask the kernel to forget {} inodes: {errno}", chunk.len());
             }
         }
     }
@@ -89,7 +93,8 @@ impl Notifier {
     }
 }
 
-/// A notification has the request number 0, and its code in the field that holds the error of a reply.
+/// `struct fuse_out_header`: the length, the error, and the request number of 64 bits. A notification has its code in
+/// place of the error, and the request number 0.
 fn header(code: u32, body_bytes: usize) -> Vec<u8> {
     [(HEADER_BYTES + body_bytes) as u32, code, 0, 0].map(u32::to_ne_bytes).concat()
 }

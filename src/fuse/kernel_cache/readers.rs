@@ -1,16 +1,16 @@
 //! The threads that may be reading the cached pages of a file.
 //!
 //! Suppose that a file has 100 bytes, so that its cached page has zeros after byte 100. Another mount extends the file
-//! to 200 bytes. This mount then has the kernel drop the page, and raise the size. But a thread that reads first finds
-//! the page, and then checks the size. If the page is dropped and the size rises in between, the thread still uses the
-//! page, and returns 100 zeros that the file never had.
+//! to 200 bytes. This mount then has the kernel drop the page, and raise the size. But a reading thread takes two steps
+//! in the kernel: it finds the page, and then checks the size. If the page is dropped and the size rises between these
+//! steps, the thread still uses the old page, and returns 100 zeros that the file never had.
 //!
-//! No lock keeps such a thread out, and it sends no request afterwards. But it does not sleep between its two steps. So
-//! after dropping the pages, the mount waits until each reader has slept or has left the kernel. Only then does it
-//! raise the size.
+//! The mount has no lock that keeps such a thread out, and gets no request from it. But the thread does not sleep
+//! between its two steps. So after dropping the pages, the mount waits until `/proc` shows that each possible reader
+//! has slept, or has run in user mode. Only then does the mount raise the size.
 //!
-//! Cost: a thread that only computes cannot prove its progress if its process has other threads. It delays one reply
-//! for as long as it computes, up to [`LATE_TIME`].
+//! Cost: the time in user mode proves progress only for a process with one thread. So if one of several threads
+//! computes without sleeping, it delays one reply for as long as it computes, up to [`LATE_TIME`].
 
 use super::times::{LATE_TIME, PROCESS_TIME};
 use crate::callers::UNKNOWN_THREAD;
@@ -29,6 +29,7 @@ pub struct Readers {
 }
 
 impl Readers {
+    /// Record that this thread uses the file now.
     pub fn note(&mut self, tid: u32, now: Instant) {
         if tid == UNKNOWN_THREAD {
             self.unknown = Some(now);
@@ -38,8 +39,10 @@ impl Readers {
         }
     }
 
-    /// The readers for which this thread must wait. The unknown readers are returned only once: they must send another
-    /// request before they read again, which records them anew.
+    /// The readers other than the thread `tid`, which waits for a reply and so is not reading.
+    ///
+    /// The known threads stay recorded. The unknown ones are returned only once: after the pages are dropped, they must
+    /// send another request before they read again, and that request records them anew.
     pub fn take_others(&mut self, tid: u32) -> Readers {
         let now = Instant::now();
         self.threads.retain(|(_, noted)| now < *noted + LATE_TIME);
@@ -51,7 +54,9 @@ impl Readers {
     /// Block until no reader can still use a page that was dropped before this call, for [`LATE_TIME`] at most.
     pub fn wait(self) {
         let begun = Instant::now();
+        // A thread that sleeps now is not between the two steps.
         let mut awake = Vec::from_iter(self.threads.iter().filter_map(|(tid, _)| Awake::of(*tid)));
+        // The progress of unknown threads cannot be observed, so they get a fixed time.
         if self.unknown.is_some() {
             std::thread::sleep(PROCESS_TIME);
         }

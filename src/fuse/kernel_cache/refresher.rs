@@ -1,15 +1,17 @@
 //! Lowers the kernel's size of a file, and learns whether that has worked.
 //!
 //! Suppose that another mount truncates a file from 200 to 100 bytes, and a program here calls `lseek(SEEK_END)`. The
-//! kernel asks for the attributes, but then takes the size from its own copy of them. Only a reply can lower that size,
-//! and the kernel may [discard](super::inode) the reply without saying so.
+//! kernel asks for the attributes, but then takes the size from its own *copy* of them. Only a reply can lower the size
+//! in the copy. But the kernel silently [discards](super::inode) a reply if anything else has updated the copy since
+//! the request began.
 //!
-//! But `statx` can both force a request, and read the kernel's copy without a request. So before the program gets its
-//! reply, a thread of the mount, the *refresher*, calls `statx` on its own mount until the copy equals the reply. The
-//! kernel then also discards all earlier replies, however late their threads are.
+//! `statx` shows whether the kernel has accepted a reply: one flag forces a request and returns the reply, and another
+//! flag returns the copy. So before the program gets its reply, a thread of the mount, the *refresher*, calls `statx`
+//! on the file until the copy equals the reply. That update also makes the kernel discard all earlier replies, which
+//! could otherwise bring the old size back.
 //!
-//! The refresher reaches the file through a descriptor of the program, in `/proc`. A path would need the locks of
-//! directories, which a waiting caller may hold.
+//! The refresher opens the file through a descriptor of the program, in `/proc`. It does not use the file's path,
+//! because resolving a path takes the locks of directories, and a thread that waits for a reply may hold those.
 
 use keelfs_base::proc;
 use keelfs_fs::Ino;
@@ -19,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// How often the refresher asks. Each earlier reply that is still in flight can make one try fail.
+/// How often the refresher asks. Each earlier reply that the kernel processes meanwhile can make one try fail.
 const TRIES: usize = 8;
 
 /// Identifies a file on this machine.
@@ -33,7 +35,7 @@ struct FileId {
 /// The descriptors that a thread has of one file.
 pub struct FileDescriptors {
     id: FileId,
-    /// The paths of all of them in `/proc`. Other threads may close any but the one that the caller is using.
+    /// Their paths in `/proc`. The thread's system call keeps one of them open, but other threads may close the rest.
     descriptors: Vec<PathBuf>,
 }
 
@@ -47,11 +49,13 @@ struct RefreshRequest {
 pub struct Refresher {
     /// The major and minor device number of the mount.
     device: (u32, u32),
+    /// The id of the refresher's thread, by which the mount recognizes its requests.
     pub tid: u32,
     requests: Sender<RefreshRequest>,
 }
 
 impl Refresher {
+    /// Start the thread. `device`: the major and minor device number of the mount.
     pub fn start(device: (u32, u32)) -> std::io::Result<Refresher> {
         let (requests, received_requests) = channel();
         let (started, start_result) = channel();
@@ -68,8 +72,8 @@ impl Refresher {
         (!descriptors.is_empty()).then_some(FileDescriptors { id, descriptors })
     }
 
-    /// Have the refresher ask for the attributes of this file. Blocks for this time at most. `true`: the kernel has
-    /// accepted the reply.
+    /// Have the refresher ask for the attributes of this file. Blocks for `time` at most. Returns whether the kernel
+    /// has accepted a reply.
     pub fn refresh(&self, file: FileDescriptors, time: Duration) -> bool {
         let (done, result) = channel();
         let sent = self.requests.send(RefreshRequest { file, done });
@@ -80,42 +84,44 @@ impl Refresher {
     }
 }
 
-/// The refresher's thread. It closes the descriptors of the process for itself, so it must not log or wake a task.
+/// The refresher's thread. It first leaves the table of descriptors that the other threads share, and takes an empty
+/// one. So it must not log or wake a task, both of which write to a descriptor.
 fn run(started: &Sender<std::io::Result<u32>>, requests: &Receiver<RefreshRequest>) {
-    // If this thread kept the FUSE device open, it would wait for its reply for ever after the process is killed.
+    // When the process is killed, only the close of the FUSE device ends the requests that wait for a reply. If this
+    // thread shared that descriptor while it waits for a reply itself, the device would never be closed.
     // SAFETY: this closes descriptors only in a new table of this thread, and the thread uses none of them.
     let result = unsafe { libc::syscall(libc::SYS_close_range, 0, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
     let tid = rustix::thread::gettid().as_raw_pid() as u32;
     let _ = started.send(if result == 0 { Ok(tid) } else { Err(std::io::Error::last_os_error()) });
 
     for RefreshRequest { file, done } in requests {
-        let is_taken = match open_any(&file) {
-            Some(opened) => ask_until_taken(&opened),
+        let is_accepted = match open_any(&file) {
+            Some(opened) => ask_until_accepted(&opened),
             None => false,
         };
-        let _ = done.send(is_taken);
+        let _ = done.send(is_accepted);
     }
 }
 
 /// Open the file through the first descriptor that still leads to it.
 fn open_any(file: &FileDescriptors) -> Option<OwnedFd> {
+    // Another thread may have closed a descriptor and reused its number, so check which file was opened.
     let open = |path| rustix::fs::open(path, OFlags::PATH, Mode::empty()).ok();
     file.descriptors.iter().filter_map(open).find(|opened| id_of(opened, Path::new("")) == Some(file.id))
 }
 
 /// Returns whether the kernel has accepted a reply within [`TRIES`].
-fn ask_until_taken(file: &OwnedFd) -> bool {
+fn ask_until_accepted(file: &OwnedFd) -> bool {
     for _ in 0..TRIES {
-        match ask_and_compare(file) {
-            Some(true) => return true,
-            Some(false) => {}
-            None => return false,
+        let Some(is_accepted) = ask_and_compare(file) else { return false };
+        if is_accepted {
+            return true;
         }
     }
     false
 }
 
-/// Force a request, and return whether the kernel's copy then equals the reply. `None`: the mount has refused.
+/// Force a request, and return whether the kernel's copy then equals the reply. `None`: `statx` has failed.
 fn ask_and_compare(file: &OwnedFd) -> Option<bool> {
     let decisive = |stat: Statx| (stat.stx_size, stat.stx_mode, stat.stx_uid, stat.stx_gid, stat.stx_nlink);
     let replied = statx(file, Path::new(""), AtFlags::STATX_FORCE_SYNC)?;
@@ -123,6 +129,7 @@ fn ask_and_compare(file: &OwnedFd) -> Option<bool> {
     Some(decisive(replied) == decisive(copy))
 }
 
+/// Identify the file at `path`, or `from` itself if the path is empty. This sends no request to the mount.
 fn id_of(from: impl AsFd, path: &Path) -> Option<FileId> {
     let stat = statx(from, path, AtFlags::STATX_DONT_SYNC)?;
     Some(FileId { device: (stat.stx_dev_major, stat.stx_dev_minor), ino: stat.stx_ino })

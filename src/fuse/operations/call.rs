@@ -1,4 +1,7 @@
-//! The context of one request: the caller, the deadline, and the calls to the proxy.
+//! The context of one request of the kernel: the caller, the deadline, and the calls to the proxy.
+//!
+//! Each request gets a [`Call`], and the other files of this folder add the operations as its methods. The methods here
+//! send their queries and commands, and turn the proxy's failures into error numbers.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::files::handles::Handles;
@@ -17,7 +20,8 @@ use std::time::Instant;
 pub struct Call {
     pub mounted: Arc<Mounted>,
     pub credentials: Credentials,
-    /// The thread id of the caller; 0 if the caller is in a pid namespace that this process cannot see.
+    /// The thread id of the caller. [`UNKNOWN_THREAD`](crate::callers::UNKNOWN_THREAD): the caller is in a pid
+    /// namespace that this process cannot see.
     pub tid: u32,
     pub arrived: Instant,
     pub deadline: Instant,
@@ -42,8 +46,8 @@ impl Call {
         for name in &root.path {
             match self.ask(ask::lookup(at, name.clone())).await {
                 Ok(found) if found.kind == FileKind::Directory => at = found.ino,
-                Err(errno) if ![Errno::ENOENT, Errno::ESTALE].contains(&errno) => return Err(errno),
-                _ => {
+                // No directory is at the path any more, so keep the former root.
+                Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
                     let message = format!(
                         "the mounted directory {} was moved or deleted; if it is created again, the mount shows the new one",
                         path()
@@ -51,6 +55,7 @@ impl Call {
                     self.mounted.warnings.warn("root", message);
                     return Ok(root.ino());
                 }
+                Err(errno) => return Err(errno),
             }
         }
 
@@ -73,7 +78,8 @@ impl Call {
         self.mounted.kernel.inodes()
     }
 
-    /// Submit a command without a body. For callers that handle some refusals themselves.
+    /// Submit a command without a body, unless the caller is fenced. Unlike [`Call::submit`], this returns the failure
+    /// itself, for operations that handle some refusals.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
         self.submit_unless_fenced(None, command, Bytes::new()).await
     }
@@ -92,8 +98,10 @@ impl Call {
         typed(self.query(ask.query).await?)
     }
 
-    /// As [`Call::ask`], with an untyped answer. The inode numbers in the query and in the answer are those that the
-    /// kernel knows, which [differ](crate::files::alias) from the cluster's in `.snapshots`.
+    /// As [`Call::ask`], with an untyped answer.
+    ///
+    /// The inode numbers in the query and in the answer are those that the kernel knows. For `.snapshots` and all that
+    /// is in it, these are made-up [aliases](crate::files::alias), which must be translated to the cluster's numbers.
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
         match query.inode().and_then(|ino| self.handles().alias(ino)) {
             Some(alias) => Box::pin(self.query_alias(alias, query)).await,
@@ -110,7 +118,8 @@ impl Call {
         }
     }
 
-    /// The answer, if this mount has it in memory.
+    /// The answer, if this mount has it in memory and may use it. With `Freshness::Confirmed` it never may, because a
+    /// majority must confirm each answer.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let answer = self.proxy().cached(query).filter(|_| self.mounted.options.freshness != Freshness::Confirmed)?;
         Some(answer.map_err(|refusal| of_failure(&refusal.into(), CallKind::Query)))
@@ -135,7 +144,8 @@ impl Call {
         self.ask(ask::attributes(ino)).await
     }
 
-    /// The caller gets an error because of a loss.
+    /// Record that the caller gets an error because it has lost a lock or changes, so that the mount can report its
+    /// process.
     pub fn note_harm(&self, harm: Harm) {
         self.mounted.fencing.note_harm(self.tid, harm);
     }

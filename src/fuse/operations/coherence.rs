@@ -12,28 +12,34 @@
 //! 4. A runs, and its reply updates the copy. So the kernel discards the reply to B, and `lseek` returns 100.
 //!
 //! To prevent that, the mount raises the size with a notification before it replies in step 3. A [`KernelInode`]
-//! records what the kernel may have, and decides what is needed. This file sends the notifications, and waits:
+//! records what the kernel may have, and decides which notifications are needed. Those for one reply are an
+//! [`Update`]. Each inode has an *update lock*, so that only one request at a time sends an update. This file sends the
+//! updates, and waits where a notification cannot help:
 //!
-//! * **The content has changed.** A notification drops the cached pages. Nothing raises the size until their
-//!   [readers](crate::kernel_cache::readers) are done with them.
-//! * **An open file has grown.** A notification raises the size, and discards the replies with a smaller one. While
-//!   this mount extends a file by a truncation or an allocation, that is done even for a closed file, because `stat`
-//!   may then show at most the size in the copy.
-//! * **A file has shrunk.** No notification lowers a size. Before `SEEK_END` or a read of pages, the
-//!   [refresher](crate::kernel_cache::refresher) asks for the attributes until the kernel has accepted a reply.
-//! * **The mode, owner or link count has changed**, or the size has shrunk before another call. Only the reply can
-//!   bring that, so it is *protected*: notifications and the replies to writes wait until it is processed.
+//! * **The content has changed.** A notification drops the cached pages. The size rises only after the
+//!   [threads](crate::kernel_cache::readers) that may be reading those pages are done with them.
+//! * **An open file has grown.** A notification raises the size, and discards the replies with a smaller one. A closed
+//!   file needs this only during a *resize*: while a truncation or an allocation of this mount extends the file, `stat`
+//!   shows at most the size in the copy.
+//! * **A file has shrunk**, and the caller seeks to its end or reads its pages. No notification lowers a size. So a
+//!   thread of the mount, the [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has
+//!   accepted a reply.
+//! * **The mode, owner or link count has changed**, or a file has shrunk and the caller neither seeks nor reads pages.
+//!   Only the reply can bring the new value. So that reply is *protected*: notifications and the replies to writes wait
+//!   until it is processed.
 //! * **This mount removes one of several links.** The kernel then lowers the link count itself. Replies wait until it
 //!   has done so, or the link would be subtracted twice.
-//! * **A file grows while this mount changes its attributes.** The reply to that change is *unconditional*: the kernel
-//!   never discards it, however old its size is. So replies with a larger size wait until it is processed.
+//! * **A file grows while this mount changes its attributes**, as by `chmod`. The reply to that change is
+//!   *unconditional*: the kernel never discards it, however old its size is. So replies with a larger size wait until
+//!   it is processed.
 //!
 //! The last three waits rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed
 //! its reply. So the mount also [checks permissions again](super::permissions) where they have changed. docs/kernel.md
 //! has the facts with their sources, and `kernel_cache/inode/tests` searches a model of them.
 //!
-//! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs
-//! until `umount -f`. So they are sent when no page is being read, if possible.
+//! Cost: a notification blocks while the kernel is reading a page of the file, and only this process can answer that
+//! read. If this process is killed meanwhile, the mount hangs until `umount -f`. So a notification first waits a moment
+//! for such reads to end.
 
 use super::call::Call;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
@@ -48,7 +54,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, sleep_until, timeout};
 
-/// How long reads into pages are awaited before a notification is sent nevertheless.
+/// How long a notification waits for the reads of pages to end, before it is sent nevertheless.
 const PAGE_READS_TIME: Duration = Duration::from_millis(100);
 /// How long a truncation waits for a notification that raises the size. A notification that takes longer has raised the
 /// size already, and only waits for a page.
@@ -57,10 +63,10 @@ const POLL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a reply or a notification waits for protected replies.
 const PROTECTED_WAIT_TIME: Duration = PROCESS_TIME.saturating_mul(3);
 
-/// While this exists, no other request updates the kernel's copy of the inode.
+/// The guard of an inode's update lock.
 type UpdateGuard = OwnedMutexGuard<()>;
 
-/// A reply with attributes that is recorded, and what must happen before it is sent.
+/// A reply with attributes, and what must happen before it is sent. The [`KernelInode`] has already recorded it.
 struct PlannedReply {
     attributes: Attributes,
     /// The notification to send first.
@@ -82,7 +88,7 @@ impl Call {
         let is_open = self.is_open(&found);
 
         // A notification would make the kernel discard the protected replies to other threads, so they go first.
-        let (lock, needs_update) = inodes.learn(&found, |inode| {
+        let (lock, needs_update) = inodes.note_attributes_then(&found, |inode| {
             let needs_update = inode.update_before_reply(caller, is_open, purpose).is_some();
             (inode.lock.clone(), needs_update)
         });
@@ -90,10 +96,13 @@ impl Call {
             self.wait_for_protected(found.ino).await;
         }
 
-        // Decide again under the lock, because other requests may have updated the kernel meanwhile.
+        // Decide again under the update lock, because other requests may have updated the kernel meanwhile. If the
+        // reply must wait for an unconditional reply to another thread, release the lock and try again.
         let (guard, planned) = loop {
             let guard = lock.clone().lock_owned().await;
-            if let Some(planned) = inodes.learn(&found, |inode| plan_reply(inode, caller, is_open, purpose)) {
+            if let Some(planned) =
+                inodes.note_attributes_then(&found, |inode| plan_reply(inode, caller, is_open, purpose))
+            {
                 break (guard, planned);
             }
             drop(guard);
@@ -123,61 +132,65 @@ impl Call {
             return Ok(());
         };
 
-        // Wait for the replies to other threads that could undo the refresh, or that the refresh would discard.
+        // An unconditional reply to another thread would bring the larger size back after the refresh.
         while inodes.with(ino, |inode| inode.would_lose_shrinking(caller)) == Some(true) {
             sleep(POLL_PAUSE).await;
         }
+        // The refresh would make the kernel discard the protected replies to other threads.
         let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
-        let until = inodes.with(ino, |inode| inode.changes_until(caller).filter(|_| inode.may_seem_longer()));
-        if let Some(until) = until.flatten() {
+        // The writes and unlinks of other threads update the copy when they are processed. That would make the kernel
+        // discard the replies to the refresher, or raise the size again.
+        let others_until = inodes
+            .and_then(ino, |inode| if inode.may_seem_longer() { inode.others_update_until(caller) } else { None });
+        if let Some(until) = others_until {
             sleep_until(until.into()).await;
         }
 
         // Read the attributes only now. The kernel accepts the refresher's reply even after a change that this mount
         // has made during the waits, so the reply must contain that change.
         let found = self.attributes(ino).await?;
-        // Nothing is left to do if the kernel has got the size meanwhile.
-        let begun =
-            inodes.learn(&found, |inode| if inode.may_seem_longer() { Some(inode.begin_refresh()) } else { None });
-        let Some(drops_pages) = begun else { return Ok(()) };
+        // No refresh is needed if the kernel has got the smaller size meanwhile.
+        let begin_if_needed =
+            |inode: &mut KernelInode| if inode.may_seem_longer() { Some(inode.begin_refresh()) } else { None };
+        let Some(drops_pages) = inodes.note_attributes_then(&found, begin_if_needed) else { return Ok(()) };
         self.run_blocking_update(ino, lock, move |mounted| refresh(mounted, ino, file, drops_pages, caller)).await;
         Ok(())
     }
 
-    /// Record that this request may extend the file to `size`; 0 if it cannot. Call this before any wait, and keep the
-    /// result until the reply.
-    pub fn begin_resize(&self, ino: Ino, size: u64) -> Option<ResizeGuard> {
-        if size == 0 {
-            return None;
-        }
-        Some(self.mounted.kernel.inodes().begin_resize(ino, self.tid))
+    /// Record that this request is a resize: a truncation or an allocation that may extend the file. Call this before
+    /// any wait, and keep the guard until the reply.
+    pub fn begin_resize(&self, ino: Ino) -> ResizeGuard {
+        self.mounted.kernel.inodes().begin_resize(ino, self.tid)
     }
 
-    /// Prepare the kernel for the reply to a write, an allocation or a copy. With that reply, the kernel raises its
-    /// size of the file to at least `size`. `changed`: the new attributes, if the cluster has returned them.
-    pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
+    /// Prepare the kernel for the reply to a write, an allocation or a copy. With that reply, the kernel itself raises
+    /// its size of the file to at least `min_size`. `changed`: the new attributes, if the cluster has returned them.
+    pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, min_size: u64) {
         let Some(lock) = self.lock_after_protected(ino).await else { return };
-        let update = self.inodes().with(ino, |inode| {
+        let update = self.inodes().and_then(ino, |inode| {
             if let Some(changed) = changed {
-                inode.learn(changed);
+                inode.note_attributes(changed);
             }
-            inode.note_write_end(size);
-            let update = inode.update_before_growth(size);
-            inode.note_change(size, self.caller());
+            // Whether the kernel may go on caching the attributes depends on whether it now gets the right size.
+            inode.adjust_steadiness_to_write(min_size);
+            // The cached page at the former end must be dropped. Decide that while the record still has the former
+            // size.
+            let update = inode.update_before_growth(min_size);
+            inode.note_invalidation(min_size, self.caller());
             update
         });
-        self.send_update(ino, update.flatten(), lock).await;
+        self.send_update(ino, update, lock).await;
     }
 
-    /// As [`Call::after_change`], for a write through the page cache. The kernel may keep a page locked until the
-    /// reply, so a notification would never end. So this sends none, and does not wait for the lock of the updates
-    /// either.
+    /// As [`Call::after_change`], for a write through the page cache. The kernel may keep a page locked until the reply
+    /// to this write, and a notification would wait for that page for ever. So this sends no notification. It does not
+    /// take the update lock either, because its holder may be sending one.
     pub(super) async fn after_write_through_pages(&self, written: &Attributes, end: u64) {
         self.wait_for_protected(written.ino).await;
         self.inodes().with(written.ino, |inode| {
-            inode.learn(written);
-            inode.note_write_end(end);
-            inode.note_change(end, self.caller());
+            inode.note_attributes(written);
+            inode.adjust_steadiness_to_write(end);
+            inode.note_invalidation(end, self.caller());
         });
     }
 
@@ -188,16 +201,16 @@ impl Call {
         let caller = self.caller();
         let is_open = self.is_open(&found);
 
-        let lock = inodes.learn(&found, |inode| inode.lock.clone());
+        let lock = inodes.note_attributes_then(&found, |inode| inode.lock.clone());
         self.wait_for_protected(found.ino).await;
         let guard = lock.lock_owned().await;
-        let (newest, update) = inodes.learn(&found, |inode| {
+        let (newest, update) = inodes.note_attributes_then(&found, |inode| {
             let update = inode.prepare_unconditional(&found, caller, is_open);
             (inode.newest, update)
         });
         self.send_update(found.ino, update, guard).await;
 
-        // The thread's time begins only now, after the notification.
+        // The notification may have taken long, so count the thread's time from now.
         inodes.with(found.ino, |inode| inode.note_unconditional(self.tid, time));
         newest
     }
@@ -207,20 +220,23 @@ impl Call {
     pub async fn after_truncation(&self, changed: &Attributes) {
         let inodes = self.inodes();
         let deadline = Instant::now() + EXTEND_TIME;
-        // Wait for a notification that is raising the size. Do not take the lock of the updates for that: its holder
-        // may wait for pages, and the kernel writes none back during a truncation.
-        while inodes.learn(changed, |inode| inode.size.is_extending) && Instant::now() < deadline {
+        // A notification that is raising the size must finish first, or it would raise the size again after the
+        // truncation. Poll for its end instead of taking the update lock: the lock's holder may wait until pages are
+        // written back, and the kernel writes none back during a truncation.
+        while inodes.note_attributes_then(changed, |inode| inode.size.is_extending) && Instant::now() < deadline {
             sleep(POLL_PAUSE).await;
         }
-        inodes.learn(changed, |inode| inode.note_truncation(changed, self.tid));
+        inodes.note_attributes_then(changed, |inode| inode.note_truncation(changed, self.tid));
     }
 
     /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. The kernel lowers its size
-    /// to where the reply ends. `false`: the file has grown meanwhile, so the pages should be read again.
+    /// to where the reply ends. `head`: the version and the size of the file when it was read.
+    ///
+    /// Returns `false` if the file has grown meanwhile, so that the pages should be read again.
     pub async fn before_short_read(&self, ino: Ino, offset: u64, head: &Head) -> bool {
-        // If the read begins beyond the end, the kernel takes its offset for the end. It then discards the replies in
-        // flight that have the real end. So those go first: the replies with attributes, then the reads of earlier
-        // pages.
+        // If the read begins beyond the end, the kernel takes its offset for the end of the file. It would then discard
+        // the unprocessed replies that have the real end. So let those go first: the replies with attributes that are
+        // already sent, then the protected ones, and then the replies to reads of earlier pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
@@ -233,26 +249,35 @@ impl Call {
 
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
-        // Take the lock before looking for pages, because its holder may be writing them back.
+        // Take the update lock before looking for pages. Its holder may have recorded the pages as dropped, while the
+        // kernel is still writing them back.
         let Some(lock) = self.lock_updates(ino).await else { return };
         // The kernel writes dirty pages back before it drops them.
-        let update = self.inodes().with(ino, |inode| {
-            let update = inode.drop_pages(0)?;
+        let update = self.inodes().and_then(ino, |inode| {
+            let update = inode.update_to_drop_pages(0)?;
             inode.note_update(update, self.caller());
             Some(update)
         });
-        self.send_update(ino, update.flatten(), lock).await;
+        self.send_update(ino, update, lock).await;
 
-        // Older kernels write copies of pages back, and do not wait for those that were on their way already. So queue
-        // as an append would, which waits for all earlier write-backs of the file.
+        // Older kernels write back from temporary copies of pages, so the notification does not wait for write-backs
+        // that had already begun. The overlay queues the writes and write-backs of a file. Enter that queue as a write
+        // without a range, which waits for all earlier write-backs.
         let pending = self.mounted.files.overlay().write_arrived(ino, None);
         pending.wait_in_queue().await;
     }
 
-    /// Run a change that removes a name of the inode `seen`. If other names remain, the kernel lowers the link count
-    /// itself afterwards. So replies with attributes wait until it has done so.
-    pub async fn unlinking<T, E>(&self, seen: &Attributes, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-        if seen.kind == FileKind::Directory || seen.nlink == 1 {
+    /// Run a `change` that removes a name of the inode `seen`.
+    ///
+    /// If other names remain, the kernel itself subtracts one from the link count when it processes the reply. Until
+    /// then no other reply may bring it the lower count, so this holds the update lock, and then delays those replies.
+    pub async fn run_unlink<T, E>(
+        &self,
+        seen: &Attributes,
+        change: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let is_last_name = seen.kind == FileKind::Directory || seen.nlink == 1;
+        if is_last_name {
             self.handles().note_removal(seen.ino);
             return change.await;
         }
@@ -266,7 +291,7 @@ impl Call {
         inode.kind == FileKind::File && self.handles().is_open(inode.ino)
     }
 
-    /// Take the lock of the updates of an inode. `None`: the kernel does not know the inode.
+    /// Take the update lock of an inode. `None`: the kernel does not know the inode.
     async fn lock_updates(&self, ino: Ino) -> Option<UpdateGuard> {
         let lock = self.inodes().with(ino, |inode| inode.lock.clone())?;
         Some(lock.lock_owned().await)
@@ -295,8 +320,9 @@ impl Call {
         }
     }
 
+    /// Until when a protected reply to another thread may be unprocessed. `None`: there is no such reply any more.
     fn protected_until(&self, ino: Ino) -> Option<Instant> {
-        let until = self.inodes().with(ino, |inode| inode.replies.protected.until(self.caller())).flatten();
+        let until = self.inodes().and_then(ino, |inode| inode.replies.protected.until(self.caller()));
         until.filter(|until| *until > Instant::now())
     }
 
@@ -307,8 +333,10 @@ impl Call {
         self.run_blocking_update(ino, lock, move |mounted| notify(mounted, ino, update, caller)).await;
     }
 
-    /// Run an update of the kernel that may wait for pages, and then release the lock. The update is already recorded,
-    /// so it must happen. It gets a task of its own, because the task of a request ends if its caller is killed.
+    /// Run `update`, which may block on pages, and then release the lock.
+    ///
+    /// The [`KernelInode`] has already recorded the update, so it must happen. It gets a task of its own, because the
+    /// task of a request ends if its caller is killed.
     async fn run_blocking_update(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
@@ -360,18 +388,21 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
         readers.unwrap_or_default().wait();
     }
 
-    // Raise the size, but not beyond the newest one: the file may have been truncated meanwhile.
-    let size = inodes.with(ino, |inode| {
+    // Raise the size, but not beyond the newest one: the file may have been truncated meanwhile. A truncation that
+    // completes from now on waits until `is_extending` is cleared.
+    let extend_to = inodes.and_then(ino, |inode| {
         inode.size.is_extending = update.extend_to.is_some();
-        update.extend_to.unwrap_or(0).min(inode.newest.size)
+        update.extend_to.map(|size| size.min(inode.newest.size))
     });
-    let size = size.unwrap_or(0);
-    if size > 0 {
-        notifier.extend(ino, size);
+    let min_size = extend_to.unwrap_or(0);
+    if min_size > 0 {
+        notifier.extend(ino, min_size);
     }
+
+    // The update was recorded when it was planned. Record it again, because the steps above may have taken long.
     inodes.with(ino, |inode| {
         inode.size.is_extending = false;
-        inode.note_change(size, caller);
+        inode.note_invalidation(min_size, caller);
     });
 }
 
@@ -380,9 +411,9 @@ fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, drops_pages: bool
     if drops_pages {
         mounted.kernel.notifier().drop_pages(ino, 0);
     }
-    let is_taken = match mounted.kernel.refresher() {
+    let is_accepted = match mounted.kernel.refresher() {
         Some(refresher) => refresher.refresh(file, LATE_TIME),
         None => false,
     };
-    mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_taken, caller));
+    mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_accepted, caller));
 }

@@ -12,6 +12,11 @@
 //!
 //! A *handle* is the number that the mount gives the kernel for an open file. Its high bits say how the file was
 //! opened.
+//!
+//! Most reads and writes bypass the kernel's page cache, but mappings use it. The kernel fills those *pages* with read
+//! requests, and later *writes back* the pages that programs have changed. A page that is written back may be older
+//! than a `write(2)` to the same range. So the [*overlay*](crate::files::overlay) puts writes and write-backs into one
+//! queue, remembers recent writes, and lays them over such a page.
 
 use super::call::{Call, typed};
 use super::fencing::{OpenHandle, PagesError};
@@ -36,9 +41,10 @@ use std::time::{Duration, Instant};
 /// This bit of a handle means that the kernel reads through its page cache. If the handle can write, its writes go
 /// through that cache too.
 pub const READS_PAGES: u64 = 1 << 63;
-/// This bit of a handle means that it was opened with `O_SYNC` or `O_DSYNC`. The kernel says that only with a write.
+/// This bit of a handle means that it was opened with `O_SYNC` or `O_DSYNC`. The kernel sends those flags with each
+/// write, but not with an allocation or a copy, which must sync too.
 pub const SYNCS: u64 = 1 << 61;
-/// The most bytes that one copy reply can report, in whole pages.
+/// The most bytes that the reply to `copy_file_range` can report: its count has 32 bits. Rounded down to whole pages.
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
 /// Allocations of at least this size are checked against the free space.
 const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
@@ -47,8 +53,8 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 const STATFS_TIME: Duration = Duration::from_secs(2);
 /// How often pages are read at most, if the file grows each time before the reply is sent.
 const PAGE_READ_TRIES: u32 = 3;
-/// How long one try to write pages back may take. Tries must be separate calls: once the outcome of a request is
-/// unknown, the client no longer reports that a node does not know the command.
+/// How long one try to write pages back may take. Each try is a new call of the proxy. Within one call, the outcome
+/// stays unknown after the first unanswered attempt, even if a node later says that it does not know the command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
@@ -69,15 +75,18 @@ pub enum WriteAt {
 }
 
 impl WriteAt {
+    /// Where a write request of the kernel goes. `is_write_back`: it contains pages of a mapping.
     pub fn of(offset: u64, open_flags: i32, is_write_back: bool) -> WriteAt {
-        match open_flags & libc::O_APPEND {
-            _ if is_write_back => WriteAt::Pages(offset),
-            0 => WriteAt::At(offset),
-            _ => WriteAt::End,
+        if is_write_back {
+            WriteAt::Pages(offset)
+        } else if open_flags & libc::O_APPEND != 0 {
+            WriteAt::End
+        } else {
+            WriteAt::At(offset)
         }
     }
 
-    /// Register the write with the overlay. Must be called in the order of arrival.
+    /// Put the write into the overlay's queue. Must be called in the order in which the requests have arrived.
     pub fn register(self, overlay: &Arc<Overlay>, ino: Ino, length: usize) -> PendingWrite {
         let range = |offset: u64| offset..offset.saturating_add(length as u64);
         match self {
@@ -96,7 +105,8 @@ pub struct Position {
 }
 
 impl Call {
-    /// `page_read`: set if the bytes go into the kernel's page cache instead of a buffer of the caller.
+    /// Read from a file. `page_read`: set if the bytes go into the kernel's page cache instead of a buffer of the
+    /// caller.
     pub async fn read(
         &self,
         from: Position,
@@ -105,7 +115,8 @@ impl Call {
         page_read: Option<PageRead>,
     ) -> Result<Bytes, Errno> {
         let Position { ino, offset } = from;
-        self.may_read(ino, handle).await?;
+        self.check_may_read(ino, handle).await?;
+        // A read of pages may come from a mapping. Record its process, in case that process later loses a lock.
         if page_read.is_some() {
             self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         }
@@ -117,7 +128,8 @@ impl Call {
         };
         let file = self.cluster_ino(ino);
         let freshness = self.mounted.options.freshness;
-        // Only pages need the version of the file, which any write changes.
+        // The usual read needs only the bytes. A read of pages also needs the file's version, to tell later whether the
+        // pages are outdated. `read_as` returns that version, and also serves the other levels of consistency.
         if page_read.is_none() && freshness == Freshness::Linearizable {
             return self.proxy().read(file, offset, length, self.deadline).await.map_err(failed);
         }
@@ -146,22 +158,26 @@ impl Call {
             None => Purpose::Unknown,
             Some(handle) if handle & READS_PAGES == 0 => Purpose::SeekEnd,
             Some(handle) => {
-                self.may_read(ino, handle).await?;
+                self.check_may_read(ino, handle).await?;
                 Purpose::ReadPages
             }
         };
         let found = self.attributes(ino).await?;
 
-        if handle.is_some() && self.inodes().learn(&found, |inode| inode.may_seem_longer()) {
+        // The kernel takes the size of an open file from its own copy of the attributes. If the file has shrunk, the
+        // reply alone may not correct that copy.
+        if handle.is_some() && self.inodes().note_attributes_then(&found, |inode| inode.may_seem_longer()) {
             // Boxed: most requests do not need this future.
             Box::pin(self.lower_size(ino)).await?;
         }
-        // With the mount option `notify`, the watches of a removed directory must first get the removal of its entries.
-        // The kernel ends them as soon as it learns that the directory has no links.
+        // With the mount option `notify`, the mount replays the changes of other mounts to raise inotify events. The
+        // kernel ends the watches of a directory as soon as a reply shows that it has no links. So if another mount has
+        // removed this directory, first wait until the events for the removal of its entries are raised.
         if found.kind == FileKind::Directory && found.nlink == 0 && !self.handles().is_removed_here(ino) {
             Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
 
+        // The kernel may use a directory's attributes to resolve a path, so wait until it has no outdated name there.
         self.before_search(&found).await;
         let attributes = self.prepare_reply(found, purpose).await;
         self.note_recheck(&attributes);
@@ -192,7 +208,7 @@ impl Call {
                 let pages = pending.with_newer_writes(offset, data);
                 let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
                 if let Err(errno) = written {
-                    self.note_lost_pages(ino, errno);
+                    self.note_failed_write_back(ino, errno);
                 }
                 return written.map(|()| length);
             }
@@ -202,6 +218,7 @@ impl Call {
         }
 
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
+        // Tell the overlay where the data really went. The kernel raises its size by the offset that it has assumed.
         let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
         pending.completed(offset, written.version, written.size, data);
         self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
@@ -209,33 +226,38 @@ impl Call {
     }
 
     /// A write that the kernel has already copied into its pages (fs/fuse/file.c, `fuse_fill_write_pages`). The overlay
-    /// must not remember it, because it would undo later stores.
+    /// must not remember this write: laying it over a write-back would undo the stores that were made to the page
+    /// since.
     async fn write_through_pages(&self, at: Position, handle: u64, command: Command, data: Bytes) -> Result<(), Errno> {
         let Position { ino, offset } = at;
         let overlay = self.mounted.files.overlay();
         let end = offset.saturating_add(data.len() as u64);
-        // As during a read, the kernel may keep a page locked until the reply.
+        // The kernel may keep a page locked until the reply, as it does for a read of pages. So count this as such a
+        // read, for which the mount waits before it drops pages.
         let _locked_page = overlay.page_read_arrived(ino, offset);
-        // The write may fail, and no version of the file describes these pages.
-        self.inodes().with(ino, |inode| inode.note_lost_pages());
+        // The pages have the data already, although the write may fail. So they match no version of the file.
+        self.inodes().with(ino, |inode| inode.mark_pages_outdated());
         self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         let written: Attributes = typed(self.change(ino, Some(handle), command, data).await?)?;
+        // Older writes to this range must not be laid over the new data either.
         overlay.cleared(ino, offset..end, written.version);
         self.after_write_through_pages(&written, end).await;
         Ok(())
     }
 
-    /// Write back pages of a mapping, with retries until it succeeds or they are [fenced](super::fencing). The kernel
-    /// sends them with any handle of the file, so the handle does not matter.
+    /// Write back pages of a mapping. Retries until the deadline, unless the pages are [fenced](super::fencing) because
+    /// their program has lost a lock. The kernel sends pages with any handle of the file, so the handle does not
+    /// matter.
     async fn write_back(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
         self.identify_mappers(at.ino, None).await;
-        // The permit is acquired only after the wait in the overlay's queue. Otherwise pages in that queue could hold
-        // the permits that the pages before them need.
+        // Permits limit the bytes of all write-backs in flight. This one is acquired only now, after the wait in the
+        // overlay's queue. Otherwise pages that wait in that queue could hold the permits that earlier pages need.
         let permit = self.mounted.files.admit_write_back(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
             match self.overwrite(at, &pages).await {
                 Ok(()) => return Ok(()),
+                // The session has ended since the pages were checked for lost locks. The next try checks them again.
                 Err(PagesError::CheckOutdated) if self.is_past_deadline() => return Err(NOT_APPLIED),
                 Err(PagesError::CheckOutdated) => {}
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these
@@ -256,12 +278,12 @@ impl Call {
         let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
         let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
         match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
+            // Nodes of earlier releases lack `Overwrite`.
             Err(PagesError::Failed(Failure::Refused(Refusal::Unsupported))) => {}
             written => return written.map(drop),
         }
 
-        // Nodes of earlier releases lack `Overwrite`. Then it takes two steps, between which a truncation can still
-        // come.
+        // Instead, ask for the size, and write only the bytes within it. A truncation can still come in between.
         let Attributes { size, .. } = ask::typed(self.proxy().query(Query::Attributes { ino }, deadline).await?)?;
         let bytes_within = size.saturating_sub(offset).min(pages.len() as u64);
         let within = pages.slice(..bytes_within as usize);
@@ -270,8 +292,8 @@ impl Call {
 
     /// Record and log a failed write-back. The program that stored in these pages may have closed the file, and then
     /// never learns of the error.
-    fn note_lost_pages(&self, ino: Ino, errno: Errno) {
-        self.inodes().with(ino, |inode| inode.note_lost_pages());
+    fn note_failed_write_back(&self, ino: Ino, errno: Errno) {
+        self.inodes().with(ino, |inode| inode.mark_pages_outdated());
         self.mounted.fencing.open_files().note_failed_write_back(ino);
         let why = std::io::Error::from_raw_os_error(errno.code()).to_string();
         let number = ino.0;
@@ -282,13 +304,14 @@ impl Call {
         self.mounted.warnings.warn(&why, message);
     }
 
-    /// Wait until the queued changes are durable, and fail if changes were lost that the caller may mean. Without a
-    /// handle, the caller syncs a directory.
+    /// `fsync(2)`: wait until the changes that write-behind has queued are durable. Fails if the caller may be syncing
+    /// queued changes that were lost. Without a handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
+        // If no mount at this path has used write-behind, each change was durable when its call returned.
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         if let Some(handle) = handle {
-            self.check_worker(ino, handle).await?;
+            self.check_kernel_worker(ino, handle).await?;
         }
         let is_directory = handle.is_none();
         let has_lost_changes = losses.fails_sync(self.tid, ino, is_directory).await;
@@ -308,22 +331,28 @@ impl Call {
         changes: AttributeChanges,
     ) -> Result<Attributes, Errno> {
         let size = changes.size;
-        // Pages that are written back later would set the modification time again.
+        // The caller sets the modification time. Write dirty pages back first, or their write-back would set it again.
         if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {
             self.write_back_pages(ino).await;
         }
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
         let attributes: Attributes = typed(changed)?;
-        let Some(size) = size else {
-            self.inodes().with(ino, |inode| inode.learn_from_setattr(&attributes, &changes));
-            return Ok(self.before_unconditional_reply(attributes, PROCESS_TIME).await);
-        };
-        self.mounted.files.overlay().cleared(ino, size..u64::MAX, attributes.version);
-        self.after_truncation(&attributes).await;
-        Ok(attributes)
+        match size {
+            None => {
+                self.inodes().with(ino, |inode| inode.note_own_setattr(&attributes, &changes));
+                Ok(self.before_unconditional_reply(attributes, PROCESS_TIME).await)
+            }
+            Some(size) => {
+                // The overlay must forget the writes beyond the new end.
+                self.mounted.files.overlay().cleared(ino, size..u64::MAX, attributes.version);
+                self.after_truncation(&attributes).await;
+                Ok(attributes)
+            }
+        }
     }
 
-    /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.
+    /// Submit a change of this file. If it came through a handle, it also fails if the locks that were taken through
+    /// that handle have been lost.
     async fn change(&self, ino: Ino, handle: Option<u64>, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let Some(handle) = handle else { return self.submit_with(command, body).await };
         let changed = self.submit_unless_fenced(Some(OpenHandle { ino, handle }), command, body).await;
@@ -336,9 +365,10 @@ impl Call {
 
     /// `fallocate(2)`.
     pub async fn allocate(&self, ino: Ino, handle: u64, mode: i32, offset: u64, length: u64) -> Result<(), Errno> {
-        // The size that the file has at least afterwards.
-        let end = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
-        let _resize = self.begin_resize(ino, end);
+        // The size that the file has at least afterwards. With `FALLOC_FL_KEEP_SIZE`, the call guarantees none.
+        let min_size = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
+        let may_extend = min_size > 0;
+        let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;
         let command = Command::Allocate { ino, mode, offset, length };
@@ -347,7 +377,7 @@ impl Call {
             self.mounted.files.overlay().cleared(ino, offset..offset.saturating_add(length), allocated.version);
             self.inodes().with(ino, |inode| inode.note_hole(self.tid));
         }
-        self.after_change(ino, Some(&allocated), end).await;
+        self.after_change(ino, Some(&allocated), min_size).await;
         self.sync_for(ino, handle).await
     }
 
@@ -362,7 +392,7 @@ impl Call {
         if free >= length {
             return Ok(());
         }
-        // Space that the file already has, in this range or another, need not be free.
+        // The range may cover bytes that the file already has, and those need no free space. Count all of them.
         let allocated = self.attributes(ino).await?.allocated;
         if free.saturating_add(allocated) >= length { Ok(()) } else { Err(Errno::ENOSPC) }
     }
@@ -371,7 +401,7 @@ impl Call {
     pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
         let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
         let Attributes { size, allocated, .. } = self.attributes(ino).await?;
-        // A store through a mapping may have filled a hole.
+        // If the file has holes and is mapped, a store may have filled a hole without the cluster knowing yet.
         if allocated < size && !self.mounted.fencing.open_files().mappers(ino).is_empty() {
             self.write_back_pages(ino).await;
         }
@@ -380,7 +410,8 @@ impl Call {
             _ if offset >= size => None,
             libc::SEEK_DATA => self.next_data_block(ino, offset).await?.map(|block| block.max(offset)),
             libc::SEEK_HOLE => match self.ask(ask::empty_block(ino, offset)).await {
-                // The node runs an earlier release. All after the first data then counts as data.
+                // Nodes of earlier releases lack this query. So if the offset is in data, report the next hole at the
+                // end of the file, which `lseek` allows.
                 Err(Errno::EOPNOTSUPP) => {
                     let is_in_data = self.next_data_block(ino, offset).await?.is_some_and(|block| block <= offset);
                     Some(if is_in_data { size } else { offset })
@@ -411,6 +442,7 @@ impl Call {
             to_offset: to.offset,
             length: length.min(COPY_BYTES_MAX),
         };
+        // The cluster copies the range itself, unless a write of the same bytes is faster.
         let Copied(bytes) = match self.small_source(from, to, length).await? {
             Some(data) if data.is_empty() => return Ok(0),
             Some(data) => {
@@ -420,8 +452,9 @@ impl Call {
             }
             None => typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?,
         };
-        let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
-        self.after_change(to.ino, None, end).await;
+        // The kernel raises its size to the end of the copied bytes, if there are any.
+        let min_size = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
+        self.after_change(to.ino, None, min_size).await;
         self.sync_for(to.ino, to_handle).await?;
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
@@ -444,6 +477,7 @@ impl Call {
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let query_error = |failure| of_failure(&failure, CallKind::Query);
+        // In `.snapshots`, report the quotas of the directory that contains `.snapshots`.
         let ino = self.handles().alias(ino).map_or(ino, |alias| alias.entered);
         let space = match self.usage(ask::space(ino)).await {
             // Nodes of earlier releases have no quotas.
@@ -457,8 +491,8 @@ impl Call {
         Ok((capacity, space))
     }
 
-    /// Run a query for `statfs`. Without a majority, the answer is that of the nearest state, so that `df` still works
-    /// on a cluster that has failed.
+    /// Run a query for `statfs`. Without a majority, the connected node answers from its own state, which may be stale.
+    /// So `df` still works on a cluster that has failed.
     async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
         ask::typed(match self.proxy().query(query.clone(), soon).await {

@@ -1,8 +1,11 @@
 //! Directory listings. The kernel asks for the entries after an *offset*, and the mount fetches them in *pages*.
 //!
 //! The cluster gives each entry a *cookie*, a number that orders the entries and does not change when other entries do.
-//! The offset of an entry is its cookie plus two; 1 is `.` and 2 is `..`. So a listing can resume at any offset, even
-//! after a restart of a node. A page is named by the cookie after which it begins.
+//! The offsets 1 and 2 stand for `.` and `..`, so the offset of any other entry is its cookie plus two. A listing can
+//! thus resume at any offset, even after a restart of a node. A page is named by the cookie after which it begins.
+//!
+//! The kernel takes a listing in many replies, most of which end within a page. So each open directory has a *cursor*,
+//! which remembers the page of the last reply. The mount reads the following page ahead.
 //!
 //! As POSIX allows, a listing may contain or miss entries that are added or removed while it runs. It ends at the last
 //! entry that existed when it began: a renamed entry moves to the end, so a program that renames each listed entry
@@ -33,13 +36,15 @@ pub trait Listing {
 impl Listing for ReplyDirectory {
     fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool {
         let ino = INodeNo(attributes.ino.0);
-        !ReplyDirectory::add(self, ino, offset, file_type(attributes.kind), OsStr::from_bytes(name))
+        let is_full = ReplyDirectory::add(self, ino, offset, file_type(attributes.kind), OsStr::from_bytes(name));
+        !is_full
     }
 }
 
 impl Call {
     /// Fill the reply with the entries after `offset`.
     pub async fn list(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
+        // A directory that was opened without a majority was checked against permissions that may be outdated.
         if handle & UNCHECKED != 0 {
             Box::pin(self.check_current_access(ino, READ)).await?;
         }
@@ -50,9 +55,11 @@ impl Call {
             }
         }
 
-        // The offset 0 begins a new listing. Otherwise continue at the handle's cursor, once its read-ahead has ended.
+        // The cookie of the last entry that the kernel already has.
         let listed = cookie(offset);
+        // The offset 0 begins a new listing, so the former cursor does not apply.
         let cursor = self.handles().cursor(handle).filter(|_| offset != 0);
+        // A read-ahead holds this mutex. Wait for its end, so that its page is not fetched twice.
         let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
         let lock = ahead.clone().lock_owned().await;
         let first_page = match &cursor {
@@ -60,19 +67,21 @@ impl Call {
             None => listed,
         };
 
+        // Add pages until the reply is full. All entries of the listing have cookies below `listing_end`.
         let mut listing_end = cursor.map(|cursor| cursor.end);
         let mut last_page = first_page;
         let mut next = Some(first_page);
         while let Some(page) = next {
-            // The kernel asks once more after the last entry, which needs no query.
+            // The kernel asks once more after the last entry. That needs no query if no cookie is left before the end.
             let is_complete = listing_end.is_some_and(|end| listed.max(page) + 1 >= end);
             if is_complete {
                 break;
             }
-            let Page { entries, end } = self.page(ino, page).await?;
+            let Page { entries, end: current_end } = self.page(ino, page).await?;
+            // The program may change all these entries next, which write-behind wants to know.
             self.proxy().note_listed(ino, &entries);
             // The first page of a listing fixes its end.
-            let end = *listing_end.get_or_insert(end);
+            let end = *listing_end.get_or_insert(current_end);
             self.handles().set_cursor(handle, Cursor { page: first_page, end, ahead: ahead.clone() });
             next = fill(before(&entries, end), listed, listing);
             last_page = page;
@@ -81,15 +90,15 @@ impl Call {
         Ok(())
     }
 
-    /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is
-    /// cached, and so nothing is read ahead.
+    /// Read the page after this one into the cache, while the program works on the reply. `lock` is held until that
+    /// read has ended. Without a lease, this page is not cached either, and so nothing is read ahead.
     fn read_ahead(&self, ino: Ino, page: u64, lock: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()
         {
             let call = self.clone();
             self.mounted.runtime.spawn(async move {
-                // The request that needs the page reports a failure.
+                // Ignore a failure: the request that needs the page will ask again, and report it.
                 let _ = call.page(ino, next).await;
                 drop(lock);
             });
@@ -102,7 +111,8 @@ impl Call {
         Some(entries)
     }
 
-    /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::files::prefetch).
+    /// A lookup in this directory has missed the cache. After [several misses](crate::files::prefetch), read the next
+    /// page of the listing into the cache, so that it can answer further lookups.
     pub async fn prefetch(&self, directory: Ino) {
         let Some(after) = self.mounted.files.prefetch().missed(directory) else { return };
         let answer = self.proxy().prefetch(page_query(directory, after).query, self.deadline).await;
@@ -122,7 +132,8 @@ impl Call {
                 return Ok(false);
             }
         }
-        // The parent of a removed directory may be deleted, and the parent of the mount's root is outside the mount.
+        // `..` shows the directory itself if its parent is outside the mount, or is deleted, as that of a removed
+        // directory may be.
         let parent = if ino == self.mounted.root.ino() { None } else { self.ask(ask::parent(ino)).await.ok() };
         Ok(listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(&own)))
     }
@@ -144,8 +155,9 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
 
 /// The page with which a listing continues after the cookie `listed`, if the last reply began with `page`.
 ///
-/// A reply usually ends within a page. The rest of that page is used if it is still cached. Otherwise the node would
-/// send most entries several times.
+/// This skips the cached pages that are completely listed, and returns the cached page in which `listed` lies. If there
+/// is none, a new page begins after `listed`. Always beginning a new page would make the node send most entries several
+/// times.
 fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)
@@ -163,8 +175,8 @@ fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
     &page[..page.partition_point(|entry| entry.cookie < listing_end)]
 }
 
-/// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the
-/// listing complete.
+/// Add the entries of a page after the cookie `listed`, except for devices in snapshots, which are hidden. Returns the
+/// next page, or `None` if the reply is full or the listing complete.
 fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
     for entry in page.iter().filter(|entry| entry.cookie > listed && !is_hidden(&entry.attributes)) {
         let is_added = listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes);

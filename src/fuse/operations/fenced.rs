@@ -1,5 +1,7 @@
-//! Lists the processes that a mount refuses because they have lost a lock or changes, so that somebody can restart
-//! them.
+//! Lists the *fenced* processes of a mount, so that somebody can restart them.
+//!
+//! When the mount's session ends, as in a long partition, its programs lose their locks, and the changes that
+//! write-behind had queued. The mount then refuses further changes of those programs.
 
 use crate::callers::process::Process;
 use crate::mounted::Mounted;
@@ -9,8 +11,10 @@ use std::sync::Weak;
 /// A running process whose changes a mount refuses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedProcess {
-    /// 0: any caller from another pid namespace.
+    /// The id of the process. Callers in a pid namespace that the mount cannot see have no id here, so 0 stands for
+    /// all of them.
     pub pid: u32,
+    /// The name of the process, and what it has lost.
     pub program: HitProgram,
 }
 
@@ -19,8 +23,10 @@ pub struct FencedProcess {
 pub struct Fences(pub(crate) Weak<Mounted>);
 
 impl Fences {
-    /// The running processes that have lost a lock or changes, in the order of their ids. A mount knows of a loss only
-    /// when it has reached the cluster again. Blocks, but does not read `/proc` unless there was a loss.
+    /// The running processes that have lost a lock or changes, in the order of their ids. The list is empty if the
+    /// mount has ended. A mount knows of a loss only when it has reached the cluster again.
+    ///
+    /// After a loss, this blocks while it reads `/proc`.
     pub fn processes(&self) -> Vec<FencedProcess> {
         let Some(mounted) = self.0.upgrade() else { return Vec::new() };
         let fenced = |(process, harm): (Process, Harm)| FencedProcess {

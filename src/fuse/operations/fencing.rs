@@ -4,9 +4,13 @@
 //! partition ends the session. Another machine takes the lock. When the network is back, the mount opens a new session,
 //! and the program's next write to `db` must fail.
 //!
-//! Programs lock one file and change others. So while any program of this mount holds a lock, each change is sent for
-//! one session only. If that session has ended, the change is sent again for the next session, unless it comes from a
-//! [holder](crate::fencing::holders) of a lost lock. Only while such a lock exists does a change read `/proc`.
+//! Programs lock one file and change others. So while any program of this mount holds a lock, each change of any file
+//! is sent for one session only. If that session has ended, the mount checks whether the caller is a
+//! [*holder*](crate::fencing::holders): a process that relies on a lock of that session. If so, the change fails.
+//! Otherwise it is sent again for the next session. That check reads `/proc`, but only while a lost lock exists.
+//!
+//! A *handle* is an open file. The *pages* of a file are its mapped memory, which the kernel writes back later, without
+//! naming a process. So the mount records the *mappers* of each file: the processes that may store in its pages.
 //!
 //! | fenced | until |
 //! |---|---|
@@ -32,10 +36,10 @@ use keelfs_fs::{Command, Harm, Ino, Refusal, Reply, SessionId};
 use keelfs_proxy::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
-/// How long `/proc` may take for pages. It is shorter than [`IDENTIFY_TIME`], because every `execve` waits for the
-/// pages of its process.
+/// How long the mount may read `/proc` to identify the mappers of a file. This is shorter than the limit for other
+/// callers, [`IDENTIFY_TIME`], because every `execve` waits until the pages of its process are written back.
 const INSPECTION_TIME: Duration = Duration::from_secs(2);
-/// The kernel still uses a file for a moment after it has sent the release.
+/// How long the kernel may still use a file after it has sent the request `release` for it.
 const RELEASE_TIME: Duration = Duration::from_millis(50);
 /// The failure of a refused change. Programs get `EIO`.
 const FENCED: Failure = Failure::Refused(Refusal::SessionEnded);
@@ -63,11 +67,11 @@ impl From<Failure> for PagesError {
 /// The session in which a caller may make a change.
 #[derive(Clone, Copy)]
 pub(super) enum Permit {
-    /// No program of this mount holds a lock.
+    /// No program of this mount holds a lock, so the session does not matter.
     AnySession,
-    /// If this session ends, the caller may get a permit for the next one.
+    /// Only this session. If it ends, the caller is checked again, and may get a permit for the next one.
     Session(SessionId),
-    /// The caller's handle has locks of this session.
+    /// Only this session, in which the caller's handle has locks. If it ends, the change fails.
     SessionOfLocks(SessionId),
 }
 
@@ -83,15 +87,15 @@ impl Permit {
 impl Call {
     /// Check that the caller may make a change, and return in which session. `through`: the open file that it uses.
     ///
-    /// A proxy that writes behind checks for lost changes itself, because a loss can happen while the change waits
-    /// there.
+    /// This does not check whether this mount's write-behind has lost earlier changes of the caller. The proxy checks
+    /// that itself, because such a loss can still happen while the change waits in its queue.
     pub(super) async fn may_write(&self, through: Option<OpenHandle>) -> Result<Permit, Failure> {
         let fencing = &self.mounted.fencing;
         self.check_inherited_losses().await?;
 
         // A handle with locks may make changes only in the session of those locks.
         if let Some(OpenHandle { ino, handle }) = through {
-            self.check_worker(ino, handle).await.or(Err(FENCED))?;
+            self.check_kernel_worker(ino, handle).await.or(Err(FENCED))?;
             if let Some(session) = self.session_of_locks(ino, handle).await? {
                 self.check_caller(session, Some(ino)).await?;
                 return Ok(Permit::SessionOfLocks(session));
@@ -108,13 +112,13 @@ impl Call {
 
         // A handle that was open when its holder lost a lock stays fenced, even after the unlock.
         if through.is_some_and(|open| fencing.open_files().is_fenced(open.ino, open.handle, &lost)) {
-            return Err(self.lost_lock());
+            return Err(self.fail_for_lost_lock());
         }
         Ok(permit)
     }
 
-    /// A handle that has lost its locks must not read either.
-    pub(super) async fn may_read(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+    /// Fails if this handle has lost its locks. Such a handle must not read either, because others may be writing.
+    pub(super) async fn check_may_read(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
         let session = self.session_of_locks(ino, handle).await;
         session.map(drop).map_err(|failure| of_failure(&failure, CallKind::Query))
     }
@@ -138,9 +142,10 @@ impl Call {
                 self.proxy().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
             match (submitted.await, permit) {
                 (Err(Failure::Refused(Refusal::SessionEnded)), Permit::SessionOfLocks(_)) => {
-                    return Err(self.lost_lock());
+                    return Err(self.fail_for_lost_lock());
                 }
-                // There is a new session, so check the caller again.
+                // The session has ended, but the change was not made under its locks. Check the caller for the next
+                // one.
                 (Err(Failure::Refused(Refusal::SessionEnded)), _) if self.proxy().live_session() != session => {}
                 (outcome, _) => return outcome,
             }
@@ -151,48 +156,55 @@ impl Call {
     async fn session_of_locks(&self, ino: Ino, handle: u64) -> Result<Option<SessionId>, Failure> {
         let Some(taken_in) = self.mounted.locks.session(ino, handle) else { return Ok(None) };
         let is_live = self.proxy().session(self.deadline).await? == taken_in;
-        if is_live { Ok(Some(taken_in)) } else { Err(self.lost_lock()) }
+        if is_live { Ok(Some(taken_in)) } else { Err(self.fail_for_lost_lock()) }
     }
 
     /// Record that the caller gets an error for a lost lock, and return that error.
-    fn lost_lock(&self) -> Failure {
+    fn fail_for_lost_lock(&self) -> Failure {
         self.note_harm(Harm::LostLock);
         FENCED
     }
 
-    /// Fails if an earlier mount at this path has lost changes of the caller.
+    /// Fails if an earlier mount at this path used write-behind, and has lost changes of the caller. If this mount uses
+    /// write-behind too, its proxy makes that check.
     async fn check_inherited_losses(&self) -> Result<(), Failure> {
-        match self.mounted.fencing.losses() {
-            Some(losses) if !self.mounted.writes_behind() && losses.has_lost(self.tid).await => Err(FENCED),
-            _ => Ok(()),
+        let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
+        if self.mounted.writes_behind() {
+            return Ok(());
         }
+        let has_lost_changes = losses.has_lost(self.tid).await;
+        if has_lost_changes { Err(FENCED) } else { Ok(()) }
     }
 
-    /// Fails if a worker of the kernel uses a handle through which changes may have been lost.
-    pub(super) async fn check_worker(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+    /// Fails if the caller is a worker thread of the kernel, as for a loop device, and write-behind has lost changes of
+    /// this file since the handle was opened. A worker belongs to no program, so it is fenced by its handle.
+    pub(super) async fn check_kernel_worker(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+        let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         let opened = || self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.at);
-        match self.mounted.fencing.losses() {
-            Some(losses) if losses.fails_worker(self.tid, ino, opened).await => Err(Errno::EIO),
-            _ => Ok(()),
-        }
+        let is_fenced = losses.fails_worker(self.tid, ino, opened).await;
+        if is_fenced { Err(Errno::EIO) } else { Ok(()) }
     }
 
-    /// A call through this handle has failed. Record that as a loss if the file was deleted while it was open. That
-    /// happens only to a file without a name, when the session in which it was opened has ended.
+    /// A call through this handle has failed with `errno`. If the cluster has deleted the open file, record that the
+    /// caller has lost changes. The cluster deletes an open file only if the file has no name, and the session in which
+    /// it was opened has ended.
     pub(super) fn note_failed_handle(&self, ino: Ino, handle: u64, errno: Errno) {
+        // A deleted inode causes `ESTALE`. But an alias is a file in a snapshot, where the caller had no changes.
         if errno != Errno::ESTALE || is_alias(ino) {
             return;
         }
         let Some(opening) = self.mounted.fencing.open_files().opening(ino, handle) else { return };
+        // A file that was opened without a session has the session 0.
         let had_session = opening.session != SessionId(0);
         if had_session && opening.session != self.proxy().live_session() {
             self.note_harm(Harm::LostChanges);
         }
     }
 
-    /// Fails if the caller relies on a lock of an earlier session. `relocked`: the caller changes this file under a new
-    /// lock, so a lost lock on the same file does not count.
+    /// Fails if the caller relies on a lock of a session before `session`. `relocked`: the caller changes this file
+    /// under a new lock, so a lost lock on the same file does not count.
     async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
+        // A holder that has unlocked or closed its file no longer relies on the lost lock.
         let mut lost = self.mounted.fencing.lost_holders(session);
         lost.retain(|holder| Some(holder.ino) != relocked && self.mounted.locks.holds(holder.ino, holder.requester));
         if lost.is_empty() {
@@ -203,7 +215,7 @@ impl Call {
         let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::of_thread(tid), &lost, session);
         let deadline = self.deadline.min(Instant::now() + IDENTIFY_TIME);
         // A caller that cannot be identified in time counts as a holder.
-        let lost_lock = self.inspect(deadline, find).await.ok_or(FENCED)?;
+        let lost_lock = self.read_proc(deadline, find).await.ok_or(FENCED)?;
         let Some(Ino(number)) = lost_lock else { return Ok(()) };
 
         let message = format!(
@@ -211,17 +223,18 @@ impl Call {
              restart the program"
         );
         self.mounted.warnings.warn("fenced", message);
-        Err(self.lost_lock())
+        Err(self.fail_for_lost_lock())
     }
 
-    /// Record who may store in the pages of this file. `reader`: who reads pages now.
+    /// Record the mappers of this file that are not known yet, with their ancestors from `/proc`. `reader`: the thread
+    /// that reads pages now, if any.
     pub(super) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
             let add = move |mounted: &Mounted| {
                 mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
             };
-            // After a timeout, the mapper is added later.
-            self.inspect(Instant::now() + INSPECTION_TIME, add).await;
+            // After a timeout, the reading goes on in the background, and adds the mapper later.
+            self.read_proc(Instant::now() + INSPECTION_TIME, add).await;
         }
     }
 
@@ -236,12 +249,14 @@ impl Call {
         let session = self.proxy().session(deadline).await?;
         self.check_pages(ino, session).await?;
 
-        // The pages of a command that `keelfs lock` kills are refused, except in a claimed file. No other mount uses
-        // that file, and the other programs of this mount need its pages.
+        // The pages of a command that `keelfs lock` kills are refused. The exception is a database's shared index that
+        // this mount has claimed for itself: no other mount uses it, and the other programs of this mount need its
+        // pages.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
         let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
 
+        // The proxy calls `is_lost` before it sends the command, and stops sending it once that is true.
         let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(is_lost.clone(), submitted).await {
             Err(_) if is_lost() => Err(FENCED.into()),
@@ -254,6 +269,7 @@ impl Call {
     pub(super) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
         let open_files = self.mounted.fencing.open_files();
         let lost = self.mounted.fencing.lost_holders(session);
+        // Mark the files that these holders have mapped, and then see whether this file is marked.
         for holder in &lost {
             open_files.fence_pages(holder);
         }
@@ -270,12 +286,12 @@ impl Call {
             mappers.iter().any(|mapper| mounted.lost_lock_of(mapper, &lost, session).is_some())
         };
         // If that takes too long, the pages count as fenced.
-        let is_fenced = self.inspect(Instant::now() + INSPECTION_TIME, relies_on_lost_lock).await.unwrap_or(true);
+        let is_fenced = self.read_proc(Instant::now() + INSPECTION_TIME, relies_on_lost_lock).await.unwrap_or(true);
         if is_fenced { Err(FENCED) } else { Ok(()) }
     }
 
     /// Run something that reads `/proc` on a thread that may block. `None`: it has not ended in time.
-    async fn inspect<T: Send + 'static>(
+    async fn read_proc<T: Send + 'static>(
         &self,
         deadline: Instant,
         look: impl FnOnce(&Mounted) -> T + Send + 'static,
@@ -287,20 +303,21 @@ impl Call {
 }
 
 impl Mounted {
-    /// The file of a lost lock on which this process relies. Blocks.
+    /// The file of a lost lock on which this process relies: it is among the `lost` holders, or has inherited the lock
+    /// from one of them. `live`: the current session. Blocks while it reads `/proc`.
     fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
         let has_inherited = |holder| self.fencing.has_inherited_lock(process, holder, live, self.kernel.refresher());
         let found = lost.iter().find(|holder| holder.includes(process) || has_inherited(holder));
         found.map(|holder| holder.ino)
     }
 
-    /// The kernel has released a handle.
+    /// The kernel has released a handle, so remove its records.
     pub fn remove_open_file(&self, ino: Ino, handle: u64) {
         self.fencing.remove_former_holders(ino);
         let has_failed_write_back = self.fencing.open_files().released(ino, handle);
         if has_failed_write_back {
-            // The kernel keeps the error with the inode, and would report it to the next program. So ask the kernel to
-            // forget the inode.
+            // The kernel keeps the error of a failed write-back with the inode, and would report it to the next program
+            // that uses the file. So ask the kernel to forget the inode.
             let notifier = self.kernel.notifier().clone();
             self.runtime.spawn_blocking(move || {
                 std::thread::sleep(RELEASE_TIME);

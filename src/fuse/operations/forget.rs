@@ -1,17 +1,17 @@
-//! Asks the kernel to forget unused inodes that have lost their names, or if it knows too many.
+//! Asks the kernel to forget the inodes that it has cached, but that no process uses.
 //!
-//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::files::handles)),
-//! and the kernel keeps cached inodes until it needs the memory. So whenever the cluster asks about such inodes, the
-//! mount asks the kernel to drop them (`FUSE_NOTIFY_PRUNE`, since Linux 6.18). The kernel keeps those in use and sends
-//! `forget` for the others.
+//! The cluster keeps an orphan, an inode without a name, as long as the kernel of any mount knows it
+//! ([`handles`](crate::files::handles)). But the kernel keeps cached inodes until it needs the memory. So whenever the
+//! cluster asks whether this mount still uses some orphans, the mount *prunes* them: it sends `FUSE_NOTIFY_PRUNE`
+//! (since Linux 6.18). The kernel keeps the inodes that are in use, and sends `forget` for the others.
 //!
-//! A prune does not block, but it does not drop a directory in which the kernel still has a cached name, even of a file
-//! that does not exist. So these names are dropped first, with `FUSE_NOTIFY_INVAL_ENTRY`. That notification waits for
-//! the lock of the directory, whose holder may be waiting for a reply of this process. If this process is killed then,
-//! both hang permanently. So the notification is sent only for removed directories, which hardly any process uses, and
-//! is no replacement for `FUSE_NOTIFY_PRUNE` on older kernels.
+//! Each inode that the kernel knows also takes memory of this process. So above a limit, all inodes are pruned.
 //!
-//! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
+//! A prune does not drop a directory in which the kernel still has a cached name, even of a file that does not exist.
+//! So the names in a removed directory are dropped first, with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that
+//! notification can block: it waits for the lock of the directory, whose holder may be waiting for a reply of this
+//! process. If this process is killed then, both hang permanently. That risk is small for a removed directory, which
+//! hardly any process uses. It is too large for using the notification in place of a prune on older kernels.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;
@@ -20,19 +20,19 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after all inodes were pruned. Those that are left may be in use.
+/// The pause after all inodes were pruned. If too many inodes are really in use, the next prune is due at once.
 const PRUNE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Which inodes the kernel is asked to forget.
 enum Prune {
-    /// Those without a name about which the cluster has asked.
+    /// The orphans about which the cluster has asked.
     Nameless(Vec<Ino>),
     /// All, because the kernel knows too many.
     All,
 }
 
-/// Start the thread that prunes inodes until the mount has `ended`. It is a thread of its own, because it may block
-/// until a request has been served.
+/// Start the thread that prunes inodes until the mount has `ended`. This needs a thread of its own, because
+/// `FUSE_NOTIFY_INVAL_ENTRY` may block until the mount has served another request.
 pub fn start(
     mounted: Arc<Mounted>,
     notifier: fuser::Notifier,
@@ -65,6 +65,7 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
 
 fn prune_nameless(mounted: &Mounted, notifier: &fuser::Notifier, nameless: Vec<Ino>) {
     let unopened = mounted.files.handles().not_open(nameless);
+    // Only the directories among these inodes have recorded names. The kernel may know a directory by several node ids.
     for directory in &unopened {
         for name in mounted.files.handles().take_names(*directory) {
             for node in mounted.kernel.directory_nodes().ids(*directory) {

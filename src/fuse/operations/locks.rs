@@ -4,10 +4,12 @@
 //! `Lock`. If another owner holds the lock, the cluster queues the request, and the mount waits until a query shows the
 //! grant.
 //!
-//! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
-//! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
-//! locks through which handle ([`locks`](crate::locks)), and releases the remaining ones with
-//! the handle. Closing an inode without locks needs no log entry. Nor does an unlock by an owner without locks, which
+//! A close must end locks, but the kernel does not say which. It identifies the holder of a lock by a number, the
+//! *owner*, and an open file by another number, its *handle*. The request `flush` names the owner whose fcntl locks
+//! end, and `release` names the owner of an flock. No request names the owner of open file description locks. So the
+//! mount's [*lock table*](crate::locks) records which owner took locks through which handle, and the mount releases the
+//! remaining locks with the handle. A request is *counted* in that table from before it is sent until its outcome is
+//! known. So closing an inode without locks needs no log entry. Nor does an unlock by an owner without locks, which
 //! some libraries send after each refused try.
 //!
 //! The reply to a close does not wait until the locks are released, because that needs a majority. The release
@@ -15,10 +17,12 @@
 //! that locks right after a close does not conflict with the lock of the closed file.
 //!
 //! A wait for a lock has no deadline. It ends with the grant or with a signal to the caller. If both happen at once,
-//! the caller may keep the lock, as POSIX allows. If the wait is abandoned, the lock that it may have got is released.
+//! the caller may keep the lock, as POSIX allows. If the caller is killed, its request is *abandoned*, and the mount
+//! releases the lock that the request may have got.
 //!
-//! On some files, the mount takes one lock that excludes all other mounts, a [claim](crate::locks::claims). It then
-//! keeps the locks of its own programs itself.
+//! SQLite and LMDB share an *index* file as mapped memory, which works only within one mount. Before a program may lock
+//! such a file, the mount takes one lock on it that excludes all other mounts, a [*claim*](crate::locks::claims). The
+//! mount then keeps the locks of its own programs on that file itself, and sends no commands for them.
 //!
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
 //! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
@@ -45,10 +49,11 @@ use tokio::task::JoinHandle;
 
 /// How long a wait for a lock may go on without noticing a signal.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause between two attempts, and between two looks at a lock that this mount keeps.
+/// The pause between two attempts to get a lock, and between two checks of a wait under a claim.
 const QUERY_INTERVAL: Duration = Duration::from_millis(5);
-/// Time limit of one attempt to release locks or to queue for one, and the pause before the next release attempt.
+/// Time limit of one attempt to release locks or to queue for one.
 const ATTEMPT_TIME: Duration = Duration::from_secs(30);
+/// The pause before a failed release is sent again.
 const RELEASE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A request to lock or unlock a range.
@@ -62,7 +67,7 @@ pub struct LockRequest {
     pub pid: u32,
     /// The caller waits until the lock is free.
     pub wait: bool,
-    /// The mount keeps the lock itself, under its claim of the file. This is decided when the request is counted.
+    /// The mount keeps the lock itself, under its claim of the file. Each attempt sets this anew.
     pub is_claimed: bool,
 }
 
@@ -97,14 +102,16 @@ impl Call {
         // On a file that needs a claim, the conflict is with another mount, or else with a program of this mount.
         let holder = if self.mounted.locks.needs_claim(ino, owner) {
             let wanted = LockHolder { session, owner, range, mode, pid: 0 };
-            let own = self.mounted.locks.with_claimed(session, |locks| locks.test(ino, wanted));
-            test(CLAIMANT, CLAIMED, CLAIM_MODE).await?.or(own.map_err(|refusal| of_refusal(&refusal))?)
+            let on_this_mount = self.mounted.locks.with_claimed(session, |locks| locks.test(ino, wanted));
+            let on_other_mount = test(CLAIMANT, CLAIMED, CLAIM_MODE).await?;
+            on_other_mount.or(on_this_mount.map_err(|refusal| of_refusal(&refusal))?)
         } else {
             test(owner, range, mode).await?
         };
         Ok(holder.map(|holder| if holder.session == session { holder } else { LockHolder { pid: 0, ..holder } }))
     }
 
+    /// Lock or unlock a range. `signal` is set when the caller gets a signal.
     pub async fn lock(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
@@ -115,16 +122,21 @@ impl Call {
         }
     }
 
-    /// A lock on the first byte of what may be [LMDB's index](crate::locks::indexes). If LMDB's exclusive lock fails
-    /// because of another mount, its wait for a shared lock must fail too.
+    /// A lock on the first byte of a file whose name suggests [LMDB's index](crate::locks::indexes).
+    ///
+    /// LMDB first tries an exclusive lock. If that fails, it waits for a shared lock, and then trusts the index. But an
+    /// index that another mount has used may never have been written back. So if the exclusive lock has failed because
+    /// of another mount, the wait for the shared lock must fail too.
     async fn acquire_for_lmdb(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         let locks = &self.mounted.locks;
         let ino = request.ino;
         let had_conflict = locks.indexes().take_lmdb_conflict(ino, request.handle);
         match (request.mode, request.wait) {
             (LockMode::Exclusive, false) => {
+                // LMDB begins with this request, so from now on the file counts as an index and needs a claim.
                 locks.indexes().recognize(ino);
                 let acquired = self.acquire(request, signal).await;
+                // If this mount has not even got the claim, the conflict is with another mount.
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
                     let until = Instant::now() + self.mounted.options.timeout;
                     locks.indexes().note_lmdb_conflict(ino, request.handle, until);
@@ -144,20 +156,20 @@ impl Call {
     }
 
     async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
-        // Locks that are granted after this point are not affected by the unlock.
-        let grants = self.mounted.locks.grants();
+        // The lock table numbers its grants. Locks that are granted while this unlock is in flight must stay recorded.
+        let last_grant = self.mounted.locks.grants();
         if self.mounted.locks.needs_claim(request.ino, request.owner) {
-            // Without a session, no lock is left.
+            // If the session has ended, its locks have ended too, so the unlock has nothing left to do.
             match self.mounted.under_claim(self.proxy().live_session(), &request.command()) {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
         } else if self.mounted.locks.may_be_held_by(request.ino, request.owner) {
-            // Not fenced: an unlock is how a program gives up a lost lock.
+            // Unlike other changes, an unlock is sent even for a fenced program: that is how it gives up a lost lock.
             let unlocked = self.proxy().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
             unlocked.map_err(|failure| of_failure(&failure, CallKind::Change))?;
         }
-        self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
+        self.mounted.locks.unlocked(request.ino, request.owner, request.range, last_grant);
         self.mounted.release_unused_claim(request.ino);
         self.mounted.fencing.remove_former_holders(request.ino);
         Ok(())
@@ -173,10 +185,12 @@ impl Call {
                 Ok(AttemptOutcome::Retry) => {}
                 // The conflict may be with the lock of a file that was just closed.
                 Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
-                // Another mount has claimed the file. The cluster has no queue for claims.
+                // The cluster queues a waiting request, so it refuses one only if that is a claim of a file which
+                // another mount has locked. Claims are not queued, so poll.
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
+                // A wait for a lock has no deadline, so it outlasts these failures.
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
@@ -206,8 +220,8 @@ impl Call {
     async fn try_acquire(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
-        // Refuse a file with fenced pages. The new holder would share them with the former holder, and its stores would
-        // be dropped with them.
+        // If a process that has mapped this file has lost its lock, the mount drops the file's dirty pages. A new
+        // holder would share those pages, and its stores would be dropped too. So such a file cannot be locked.
         self.check_pages(request.ino, session).await?;
 
         let requester = Requester { owner: request.owner, handle: request.handle, session };
@@ -215,10 +229,12 @@ impl Call {
         match self.mounted.locks.begin(request.ino, requester) {
             Begin::Counted => {}
             Begin::Releasing => return Ok(AttemptOutcome::Retry),
+            // The kernel has reused the owner number of a closed file, whose locks must be released first.
             Begin::Reused => {
                 self.mounted.release(request.ino, vec![request.owner]);
                 return Ok(AttemptOutcome::Retry);
             }
+            // This handle held locks in a session that has ended.
             Begin::Lapsed => {
                 self.note_harm(Harm::LostLock);
                 return Err(Failure::Refused(Refusal::SessionEnded));
@@ -238,8 +254,10 @@ impl Call {
         outcome
     }
 
-    /// Wait until a queued request is granted or gone, or the caller gets a signal. `cancels`: the mount's
-    /// [count](crate::locks::LockTable::cancels) from before the request was sent.
+    /// Wait until a queued request is granted or gone, or the caller gets a signal.
+    ///
+    /// Another thread of the same owner may wait for the same range, and its cancel ends this wait too. To notice that,
+    /// `cancels` is the number of waits that the mount had cancelled before the request was sent.
     async fn await_grant(
         &self,
         request: LockRequest,
@@ -258,7 +276,7 @@ impl Call {
                 signal.wait().await;
                 tokio::time::sleep_until(earliest_cancel.into()).await;
             };
-            let turn = async {
+            let next_status = async {
                 match &mut waiter {
                     Some(waiter) => waiter.turn().await,
                     None => tokio::time::sleep(QUERY_INTERVAL).await,
@@ -268,12 +286,13 @@ impl Call {
             let status = tokio::select! {
                 biased;
                 () = interrupted => return self.cancel(request, session, cancels).await,
-                status = turn => status,
+                status = next_status => status,
             };
             match status {
                 Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
                     return Ok(AttemptOutcome::Held);
                 }
+                // Some wait was cancelled meanwhile, so the lock may not stem from this request.
                 Some(LockStatus::Held { .. }) => return self.confirm(request, session, AttemptOutcome::Retry).await,
                 Some(LockStatus::Gone) => return Ok(AttemptOutcome::Retry),
                 Some(LockStatus::Waiting) | None => {}
@@ -281,13 +300,12 @@ impl Call {
         }
     }
 
-    /// The state of a waiting request; `None`: no answer in time. If the nearest state still shows it as waiting, no
-    /// linearizable query is needed. But only a linearizable query can confirm the grant, because a stale state may
-    /// show an older lock.
+    /// The state of a waiting request. `None`: there was no answer in time.
     async fn wait_status(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = ask::lock_status(ino, session, owner, range).query;
         let deadline = Instant::now() + ATTEMPT_TIME;
+        // The mount keeps the locks under a claim itself, but they hold only while the claim's session lives.
         if request.is_claimed {
             let status = match self.proxy().confirm_session(session, deadline).await {
                 Ok(()) => self.mounted.claimed_wait_status(request, session),
@@ -299,6 +317,8 @@ impl Call {
             };
         }
 
+        // The connected node's own state may be stale, but it is enough to show that the request still waits. Only a
+        // linearizable query can confirm the grant, because a stale state may show an older lock.
         if let Ok(LockStatus::Waiting) = self.proxy().peek(query.clone(), deadline).await.and_then(ask::typed) {
             return Some(LockStatus::Waiting);
         }
@@ -321,9 +341,10 @@ impl Call {
         }
     }
 
-    /// The wait has ended and its owner holds the range. But the wait may have been cancelled for another thread of the
-    /// owner, which held the range before, perhaps in another mode. So request the lock again without waiting. On a
-    /// conflict this returns `otherwise`.
+    /// Find out whether a wait has ended with the wanted lock, if its owner is seen to hold the range.
+    ///
+    /// The owner may have held the range before, perhaps in another mode, and another of its threads may have cancelled
+    /// this wait. So request the lock again without waiting. On a conflict, this returns `otherwise`.
     async fn confirm(
         &self,
         request: LockRequest,
@@ -338,8 +359,8 @@ impl Call {
         }
     }
 
-    /// Submit a command about a wait that the cluster already has. Even if the command fails, the lock may still be
-    /// granted.
+    /// Submit a command about a wait that the cluster has already queued. If the command does not get through, the wait
+    /// may still be granted, so its outcome is `Unknown`.
     async fn submit_about_wait(
         &self,
         request: LockRequest,
@@ -349,8 +370,9 @@ impl Call {
         if request.is_claimed {
             return self.mounted.under_claim(session, &command);
         }
-        // If the command times out, a grant that the mount has missed is released later. But that fails if the grant
-        // merges with other locks of its owner. The owner must then learn of it, so the command gets more time.
+        // After a timeout, the mount releases the lock in the background if it was granted. But if the owner holds
+        // other locks on the file, the new lock may have merged with them, and cannot be released alone. The caller
+        // must then learn the real outcome, so the command gets more time.
         let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
         let time = if may_merge { ATTEMPT_TIME } else { SIGNAL_INTERVAL * 5 };
         let deadline = Instant::now() + time;
@@ -397,8 +419,10 @@ impl Attempt {
         Attempt { mounted: call.mounted.clone(), request, requester, task: Some(task), ended: false }
     }
 
-    /// Record the outcome in the lock table. If the outcome of a waiting request is unknown, nothing is recorded:
-    /// another attempt follows, and dropping this one undoes it first.
+    /// Record the outcome in the lock table.
+    ///
+    /// If the outcome of a waiting request is unknown, nothing is recorded. The drop of this attempt then cancels the
+    /// request and releases its lock, before the next attempt begins.
     fn end(&mut self, outcome: &Result<AttemptOutcome, Failure>) {
         let holds = match outcome {
             Ok(AttemptOutcome::Held) => true,
@@ -433,12 +457,13 @@ impl Drop for Attempt {
         let task = self.task.take();
         let request = self.request;
         let requester = self.requester;
+        // New requests on the inode wait until this one is undone, as they wait for any release.
         mounted.locks.release_started(request.ino);
         mounted.locks.abandon(request.ino, requester);
         let runtime = mounted.runtime.clone();
         runtime.spawn(async move {
             if let Some(task) = task {
-                // Only its end matters. The cancel that follows returns whether the lock is held.
+                // The command must end before it is cancelled. The reply to the cancel tells whether it got the lock.
                 let _ = task.await;
             }
             mounted.undo(request, requester).await;
@@ -465,12 +490,13 @@ impl Mounted {
 
     /// Submit a lock command, unless a query shows that it would be refused.
     ///
-    /// A refused command is a log entry too, and a standby may try a lock for ever. So after many refusals a lock
-    /// counts as *polled*, and each try begins with a query. Like the command, that query is linearizable, and recalls
-    /// the courtesy of a silent holder (docs/architecture-features.md).
+    /// A refused command costs a log entry too, and a standby program may try a lock for ever. So after many refusals a
+    /// lock counts as *polled*, and each try begins with a query. The query can stand in for the command: it is
+    /// linearizable, and it too makes the cluster stop extending the session of a holder that has gone silent
+    /// (*courtesy* in docs/architecture-features.md).
     ///
-    /// The first tries are commands, and so are the next ones once a query has found the lock free. If the holder
-    /// unlocks and locks again at once, only a command can come in between.
+    /// A lock no longer counts as polled once it was found free. If its holder unlocks and locks again at once, a query
+    /// followed by a command would always come too late.
     async fn submit_lock(
         &self,
         session: SessionId,
@@ -479,6 +505,7 @@ impl Mounted {
         deadline: Instant,
     ) -> Result<Reply, Failure> {
         let submit = |command| self.proxy.submit_within(session, credentials, command, Bytes::new(), deadline);
+        // Only a request that does not wait can be polled.
         let Command::Lock { ino, owner, range, mode, wait: false, .. } = command else {
             return submit(command).await;
         };
@@ -488,6 +515,7 @@ impl Mounted {
             match self.proxy.query(Query::TestLock { ino, session, owner, range, mode }, deadline).await {
                 Ok(Answer::Lock(Some(_))) => return Err(Refusal::LockConflict.into()),
                 Ok(_) => self.locks.note_free(lock),
+                // The query has told nothing about the lock, so let the command decide.
                 Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
                 Err(failure @ (Failure::Borrowed | Failure::Backlog)) => return Err(failure),
                 // No command was sent, so the lock must not count as perhaps held.
@@ -515,6 +543,7 @@ impl Mounted {
         match claimed {
             Ok(_) => self.locks.set_claimed(ino, Some(session)),
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => {}
+            // The outcome is unknown. Record the claim without a session: it is not relied on, but is released later.
             Err(_) => self.locks.set_claimed(ino, None),
         }
         claimed.map(drop)
@@ -550,7 +579,8 @@ impl Mounted {
         let cancelled = submit(request.cancel()).await;
         let is_held = matches!(cancelled, Some(Reply::Locked { .. }));
         if is_held {
-            // If the owner may be using the lock, this call has already ended the request.
+            // If the owner has other locks or requests on the inode, this lock cannot be told apart from them. The
+            // table then ends the request itself, and counts the lock as held until the owner closes the file.
             let must_release = self.locks.must_release(request.ino, requester, request.range);
             if !must_release {
                 return;

@@ -8,9 +8,10 @@
 //! Invariants:
 //!
 //! * A command that removes or replaces a name contains the inode that was seen at the name, so it affects no other.
-//! * That inode may come from a stale state, because the cluster checks it. After `Raced`, the lookup is linearizable.
-//! * A stale state never causes `ENOENT`. Another mount may just have created the name, so a name that the stale state
-//!   lacks is looked up linearizably.
+//! * The first lookup may use the *nearest* state, that of the connected node, which may be stale. That is safe,
+//!   because the cluster checks the inode. After `Raced`, the lookup is linearizable.
+//! * A stale state never causes `ENOENT`. Another mount may just have created the name, so a name that the nearest
+//!   state lacks is looked up linearizably.
 
 use super::call::{Call, typed};
 use super::paths::ChangedName;
@@ -41,6 +42,7 @@ pub struct Entry {
     pub attributes: Attributes,
     /// The query that these attributes answer. `None`: the kernel may not cache the attributes.
     pub query: Option<Query>,
+    /// Counts the kernel's reference to the inode, which keeps the cluster from deleting an orphan.
     pub lookup: LookupGuard,
     pub may_cache_name: bool,
     pub caller: Caller,
@@ -54,7 +56,8 @@ pub struct Opened {
     pub open: OpenGuard,
     /// The thread that has opened it.
     pub tid: u32,
-    /// The permissions were checked [during an outage](super::waiting).
+    /// The kernel has checked the open against the last known permissions, [during an outage](super::waiting). So the
+    /// mount must check them again before a listing.
     pub is_unchecked: bool,
 }
 
@@ -65,7 +68,7 @@ pub struct Created {
     pub open: OpenGuard,
 }
 
-/// The FUSE nodes of the two directories of a rename.
+/// The FUSE node ids by which the kernel knows the two parent directories of a rename.
 #[derive(Clone, Copy)]
 pub struct RenameNodes {
     pub from: INodeNo,
@@ -75,11 +78,12 @@ pub struct RenameNodes {
 impl Call {
     /// Look up a name. `None`: the name does not exist, and the kernel may cache that.
     ///
-    /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves
-    /// them.
+    /// The kernel resolves `.` and `..` in paths itself. It looks them up only for the file handles of NFS exports and
+    /// of `open_by_handle_at(2)`, where `.` means the inode with this number.
     pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
         let found = match name.as_encoded_bytes() {
-            // An NFS file handle does not say through which `.snapshots` its file was reached.
+            // The number of an inode in a snapshot depends on the `.snapshots` through which it was reached, and a file
+            // handle does not say which one that was.
             b"." | b".." if is_alias(parent) || parent.snapshot().is_some() => return Err(Errno::ESTALE),
             b"." => self.by_number(parent).await?,
             b".." => self.ask(ask::parent(parent)).await?,
@@ -89,16 +93,19 @@ impl Call {
     }
 
     async fn lookup_name(&self, at: Location) -> Result<Option<Entry>, Errno> {
-        let Location { mut parent, name } = at.clone();
-        self.check_lookup(parent).await?;
-        // The parent is `.snapshots` or lies in it. A real directory may have taken the place of `.snapshots` since.
-        if let Some(alias) = self.handles().alias(parent) {
-            match Box::pin(self.real_directory(alias)).await? {
-                Some(real) => parent = real,
+        let name = at.name.clone();
+        self.check_lookup(at.parent).await?;
+        // The cluster has no directory `.snapshots`, so the kernel knows it, and all that is in it, by made-up numbers:
+        // aliases. But if a real directory has been created in place of `.snapshots` since, the lookup goes there.
+        let parent = match self.handles().alias(at.parent) {
+            None => at.parent,
+            Some(alias) => match Box::pin(self.real_directory(alias)).await? {
+                Some(real) => real,
                 None => return Box::pin(self.lookup_in_alias(alias, name)).await.map(Some),
-            }
-        }
+            },
+        };
 
+        // If the directory is removed, the mount must have the kernel drop each name that it has looked up there.
         self.handles().note_name(parent, name.as_bytes());
         let query = Query::Lookup { parent, name };
         let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
@@ -112,12 +119,20 @@ impl Call {
             answer => typed(answer?)?,
         };
 
-        self.mounted.locks.indexes().record(found.ino, at.name.as_bytes());
+        self.note_name_for_locks(found.ino, &at);
         let entry = self.entry(found).await?;
         let may_cache_name = self.after_lookup(at, Some(&found)).await;
-        // One of several threads must then ask for the attributes, to prove that it has processed this reply.
+        // The mount must learn when the caller has processed a reply with a cached name. In a process with several
+        // threads, only the caller's next request proves that. So force one, by not letting the kernel cache the
+        // attributes.
         let may_cache_attributes = !(may_cache_name && self.has_several_threads());
         Ok(Some(Entry { query: may_cache_attributes.then_some(query), may_cache_name, ..entry }))
+    }
+
+    /// Record a name under which a program may open this inode. Some databases share a file that only one mount at a
+    /// time may lock. Such a file is [recognized by its name](crate::locks::indexes), which a lock request lacks.
+    fn note_name_for_locks(&self, ino: Ino, at: &Location) {
+        self.mounted.locks.indexes().record(ino, at.name.as_bytes());
     }
 
     /// Answer a lookup. After a miss of the cache, the directory's listing may be read ahead.
@@ -126,15 +141,17 @@ impl Call {
             return answer;
         }
         let answer = self.query(query.clone()).await?;
-        // Without a lease, the listing would not be kept either.
+        // If the answer is not cached now, the mount has no lease, and would not keep the listing either.
         if self.cached(query).is_some() {
             self.prefetch(parent).await;
         }
         Ok(answer)
     }
 
-    /// Count a lookup of this inode. The proxy opens the session that this needs in the background, so a lookup does
-    /// not wait for it.
+    /// Prepare a reply that returns this inode to the kernel, and count the kernel's new reference to it.
+    ///
+    /// The cluster respects that reference only if the mount has a session. The proxy opens the session in the
+    /// background, so a lookup does not wait for it.
     pub async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.handles().count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
@@ -171,7 +188,7 @@ impl Call {
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let location = translate::location(parent, name)?;
         let name = location.name.clone();
-        // Only the kernel knows whether a file of `O_TMPFILE` may get a name. It sends no request if the file may not.
+        // A file of `O_TMPFILE` may get a name unless it was opened with `O_EXCL`. The kernel has already checked that.
         let command = if self.handles().is_nameless(ino) {
             self.mounted.files.drafts().before_link(ino, &location);
             Command::LinkNameless { ino, parent, name }
@@ -181,17 +198,18 @@ impl Call {
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.handles().set_named(ino);
         let entry = self.new_entry(&location, linked).await?;
-        // The kernel never discards the attributes in the reply to a link.
+        // The kernel takes the attributes in the reply to a link even after newer replies, so newer ones must wait.
         self.inodes().with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
 
-    /// `O_TMPFILE`.
+    /// Create and open a file without a name (`O_TMPFILE`).
     pub async fn create_nameless(&self, parent: Ino, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let CreateMode { mode, umask } = mode;
         while !self.is_past_deadline() {
             let made: Attributes = typed(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
-            // This fails if the cluster has already asked whether this mount uses the inode, and the answer was no.
+            // The new inode is an orphan. If the cluster has already asked whether this mount uses it, the answer was
+            // no, and the cluster will delete it. The open then fails, so create another file.
             if let Some(open) = self.handles().open_nameless(made.ino) {
                 return Ok(Created { entry: self.entry(made).await?, flags, open });
             }
@@ -205,7 +223,7 @@ impl Call {
         loop {
             let seen = self.find(&location, freshness).await?;
             self.check_remove(parent, &seen).await?;
-            let removed = self.unlinking(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await;
+            let removed = self.run_unlink(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await;
             match removed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
@@ -231,23 +249,28 @@ impl Call {
         loop {
             // Find the inodes at both names, and check that the caller may remove them.
             let moved = self.find(&from, freshness).await?;
-            let expected = self.find_replaced(&to, options, freshness).await?;
-            let at_target = expected.flatten();
+            let at_target = self.find_at_target(&to, options, freshness).await?;
             self.check_remove(from.parent, &moved).await?;
             if let Some(at_target) = &at_target {
                 self.check_remove(to.parent, at_target).await?;
             }
 
+            // Report a recent close of the file before its rename, or watchers would be told twice of its new name.
             self.mounted.files.closes().before_rename(moved.ino).await;
+
+            // The cluster compares the target with what was seen there: an inode, or a free name. `NoReplace` needs no
+            // comparison, because the state machine refuses any existing target.
+            let seen_at_target = at_target.map(|found| found.ino);
+            let compares_target = options.mode != RenameMode::NoReplace;
             let command = Command::Rename {
                 from: from.clone(),
                 to: to.clone(),
                 mode: options.mode,
                 moved: Some(moved.ino),
-                replaced: expected.map(|_| at_target.map(|found| found.ino)),
+                replaced: compares_target.then_some(seen_at_target),
             };
             let renamed = match &at_target {
-                Some(replaced) if !is_exchange => self.unlinking(replaced, self.try_submit(command)).await,
+                Some(replaced) if !is_exchange => self.run_unlink(replaced, self.try_submit(command)).await,
                 _ => self.try_submit(command).await,
             };
 
@@ -257,7 +280,7 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
-                    let exchanged = if is_exchange { at_target.map(|other| other.ino) } else { None };
+                    let exchanged = if is_exchange { seen_at_target } else { None };
                     self.after_rename(&from, &to, nodes, moved.ino, exchanged).await;
                     return Ok(());
                 }
@@ -283,12 +306,13 @@ impl Call {
         self.after_name_change(&[source, target]).await;
     }
 
+    /// Update the mount's records of an inode that has moved to the name `to`.
     fn note_rename(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
         self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
         self.inodes().with(ino, |inode| inode.note_move());
         self.mounted.files.drafts().note_rename(ino);
         // A program may open the new name without a lookup.
-        self.mounted.locks.indexes().record(ino, to.name.as_bytes());
+        self.note_name_for_locks(ino, to);
     }
 
     /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
@@ -303,7 +327,7 @@ impl Call {
             outcome => {
                 let reply = outcome.map_err(|failure| of_failure(&failure, CallKind::Change))?;
                 let made: Attributes = typed(reply)?;
-                self.mounted.locks.indexes().record(made.ino, location.name.as_bytes());
+                self.note_name_for_locks(made.ino, &location);
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
                 self.handles().note_written(made.ino);
@@ -318,25 +342,27 @@ impl Call {
     async fn open_existing(&self, location: &Location, flags: i32) -> Result<Created, Errno> {
         let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
         let found: Attributes = self.query(query).await.and_then(typed).map_err(|_| Errno::ESTALE)?;
-        // Files of other owners may have an access list, and the sysctl fs.protected_regular may apply to them.
+        // For a file of another owner, the mode does not decide: an ACL or the sysctl fs.protected_regular may apply.
         let is_own = found.kind == FileKind::File && found.uid == self.credentials.uid;
         if !is_own || !mode_permits_open(&found, self.credentials, flags) {
             return Err(Errno::ESTALE);
         }
-        self.mounted.locks.indexes().record(found.ino, location.name.as_bytes());
+        self.note_name_for_locks(found.ino, location);
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
         Ok(Created { entry: self.entry(attributes).await?, flags, open })
     }
 
-    /// Open an inode whose permissions the kernel has checked.
+    /// Open an inode whose permissions the kernel has checked. If another client has changed them, the kernel may have
+    /// used the old ones, so the mount checks them again.
     pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let opened = self.open(ino, flags).await?;
-        self.inodes().with(ino, |inode| inode.learn(&opened.attributes));
+        self.inodes().with(ino, |inode| inode.note_attributes(&opened.attributes));
         self.check_new_permissions(ino, wanted_by_open(flags)).await?;
         Ok(opened)
     }
 
-    /// Count an open, then check that the inode exists.
+    /// Count an open, and then read the attributes, or truncate the file for `O_TRUNC`. In this order, an inode that is
+    /// found to exist can no longer be deleted.
     async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let open = self.count_open(ino).await?;
         // A file that has lost its name since the kernel looked it up can still be opened. The kernel resolves a path
@@ -351,9 +377,11 @@ impl Call {
         Ok(Opened { attributes, flags, open, tid: self.tid, is_unchecked: false })
     }
 
+    /// Count an open of this inode, so that the cluster keeps the inode even if it loses its names. `ESTALE`: the mount
+    /// has already told the cluster that it does not use the inode.
     async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {
-        // With stale reads allowed, files can be opened without a majority and so without a session. The cluster does
-        // not ask such a mount about orphans.
+        // The cluster asks only mounts with a session which orphans they use, so wait for the session. The exception is
+        // a mount that allows stale reads: it must open files even without a majority, and so without a session.
         if self.mounted.options.freshness != Freshness::Nearest {
             let session = self.proxy().session(self.deadline).await;
             session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
@@ -378,28 +406,27 @@ impl Call {
         typed(answer).ok()
     }
 
-    /// What a rename expects at its target. `None`: nothing is checked here, because the state machine refuses
-    /// `NoReplace` itself. `Some(None)`: the name must not exist.
-    async fn find_replaced(
+    /// The inode that a rename expects at its target name. `None`: it expects the name to be free.
+    async fn find_at_target(
         &self,
         to: &Location,
         options: RenameOptions,
         freshness: Freshness,
-    ) -> Result<Option<Option<Attributes>>, Errno> {
-        let expected = match (options.mode, freshness) {
-            (RenameMode::NoReplace, _) => return Ok(None),
-            (RenameMode::Exchange, _) => Some(self.find(to, freshness).await?),
-            // If the name exists after all, the command is refused as `Raced`, and the name is looked up linearizably.
-            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) if options.no_replace => None,
-            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) => self.find_nearest(to).await,
+    ) -> Result<Option<Attributes>, Errno> {
+        match (options.mode, freshness) {
+            (RenameMode::NoReplace, _) => Ok(None),
+            (RenameMode::Exchange, _) => self.find(to, freshness).await.map(Some),
+            // `RENAME_WHITEOUT` with `RENAME_NOREPLACE` has no mode of its own, so the first try expects a free name.
+            // If the name exists, the command is refused as `Raced`, and the second try fails with `EEXIST` below.
+            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) if options.no_replace => Ok(None),
+            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) => Ok(self.find_nearest(to).await),
             (RenameMode::Replace | RenameMode::Whiteout, _) => match self.find(to, freshness).await {
-                Ok(_) if options.no_replace => return Err(Errno::EEXIST),
-                Ok(found) => Some(found),
-                Err(Errno::ENOENT) => None,
-                Err(other) => return Err(other),
+                Ok(_) if options.no_replace => Err(Errno::EEXIST),
+                Ok(found) => Ok(Some(found)),
+                Err(Errno::ENOENT) => Ok(None),
+                Err(other) => Err(other),
             },
-        };
-        Ok(Some(expected))
+        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! Keeps the [names that the kernel caches](crate::kernel_cache::names) current.
 //!
-//! The kernel may cache a name for 40 ms, and the mount records each such permission as a *grant*. A grant is
-//! *in doubt* once a change of its name or inode has been announced. The rules apply at three moments:
+//! The kernel may cache a name for 40 ms, and the mount records each such permission as a *grant*. The mount cannot
+//! make the kernel drop a name early. So once the mount has heard of a change of the name or its inode, the grant is
+//! *in doubt*, and the mount keeps the kernel from using the name. The rules apply at three moments:
 //!
 //! * [`Call::after_lookup`] decides whether the kernel may cache the result of a lookup.
 //! * [`Call::before_search`] delays the reply with a directory's attributes while a name in it may be wrong. For
 //!   example, another mount has just replaced `etc/app.conf`. To resolve that path, the kernel first asks for the
 //!   attributes of `etc`. It gets them when the old name has expired, and so looks the name up again.
-//! * [`Call::after_name_change`] follows the kernel, which updates its names itself after a change of this mount.
+//! * [`Call::after_name_change`] updates the grants after a change of this mount, such as a rename, which the kernel
+//!   applies to its cached names itself.
 //!
 //! A *late reply* is one whose thread has not processed it yet. The kernel starts the 40 ms only then, even if the name
 //! has been changed in between.
@@ -38,24 +40,27 @@ impl Call {
             return;
         }
 
-        // After a change of permissions, all names must expire, because the mount must check each lookup again. Without
-        // a lease, all names are in doubt, because the mount hears of no changes.
-        let has_new_permissions = !self.inodes().learn(parent, |inode| inode.has_known_permissions());
-        let doubted = if self.proxy().has_lease() && !has_new_permissions {
-            names.grants().doubted_in(parent.ino)
-        } else {
-            names.grants().in_directory(parent.ino)
-        };
-        // Boxed: most requests do not need these futures.
-        if has_new_permissions {
-            Box::pin(names.wait_until_ended(doubted)).await;
-        } else if !doubted.is_empty() {
-            Box::pin(self.right_or_ended(names, doubted)).await;
+        // The futures below are boxed, because most requests do not need them.
+        let kernel_has_permissions = self.inodes().note_attributes_then(parent, |inode| inode.has_known_permissions());
+        let has_lease = self.proxy().has_lease();
+
+        // If the directory has new permissions, the mount must check each lookup itself. It sees no lookup of a cached
+        // name, so all names must expire.
+        if !kernel_has_permissions {
+            let all = names.grants().in_directory(parent.ino);
+            return Box::pin(names.wait_until_ended(all)).await;
+        }
+
+        // Without a lease, the mount hears of no changes, so all names are in doubt.
+        let doubted =
+            if has_lease { names.grants().doubted_in(parent.ino) } else { names.grants().in_directory(parent.ino) };
+        if !doubted.is_empty() {
+            Box::pin(self.wait_until_right_or_ended(names, doubted)).await;
         }
     }
 
     /// Wait until each of these names has proved right, or its grant has ended.
-    async fn right_or_ended(&self, names: &CachedNames, doubted: Vec<GrantId>) {
+    async fn wait_until_right_or_ended(&self, names: &CachedNames, doubted: Vec<GrantId>) {
         let check_each = async {
             for id in &doubted {
                 let Some(name) = names.grants().get(*id).cloned() else { continue };
@@ -64,7 +69,8 @@ impl Call {
                 }
             }
         };
-        // A check can take long, for example if a mount has died with the inode's delegation.
+        // A check can take long, for example if the inode is delegated to a mount that has died. So also stop when all
+        // the names have expired.
         tokio::select! {
             biased;
             () = check_each => {}
@@ -75,13 +81,15 @@ impl Call {
     /// Prepare the reply to a lookup. Returns whether the kernel may cache the result.
     pub async fn after_lookup(&self, at: Location, found: Option<&Attributes>) -> bool {
         let Some(names) = self.mounted.kernel.names() else { return false };
-        // A caller that may sleep before it has processed the reply must not cache the name. Ask before `note_lookup`,
-        // which hides that this is the first lookup of the inode.
+        // The mount takes a sleep of the caller as proof that it has processed the reply. So the name may not be cached
+        // if the caller can also sleep before that, as at the first lookup of an inode. Ask that now: after
+        // `note_lookup` below, the lookup no longer seems to be the first.
         let may_sleep = found.is_some_and(|found| {
             let is_open = self.is_open(found);
             self.inodes().with(found.ino, |inode| inode.may_delay_lookup(is_open)).unwrap_or(true)
         });
 
+        // A name is cached only if its inode has no other name, and has not moved lately.
         if let Some(found) = found {
             let has_stable_name = self.inodes().with(found.ino, |inode| inode.note_lookup(&at)).unwrap_or(false);
             if !has_stable_name {
@@ -100,12 +108,14 @@ impl Call {
         if !is_wanted || may_sleep || !self.proxy().has_lease() {
             return false;
         }
+        // One of several threads may cache only the names of directories (see `has_several_threads`).
         let is_directory = found.is_some_and(|found| found.kind == FileKind::Directory);
         if !is_directory && self.has_several_threads() {
             return false;
         }
 
-        // Record the grant first, and then check the name. A change that came before the grant would not wait for it.
+        // Record the grant first, and then check the name. In the other order, a change between the two steps would
+        // find no grant, and the kernel would cache the old name.
         let Some(id) = names.grant(name, self.caller()) else { return false };
         let may_cache = Box::pin(self.may_cache(names, id)).await;
         if !may_cache {
@@ -114,15 +124,17 @@ impl Call {
         may_cache
     }
 
-    /// Whether the caller's process may have several threads. If one of those goes on to compute, only its next request
-    /// can [prove](crate::callers::threads) that it has processed a reply. So such a caller may cache only the names of
-    /// directories, and without their attributes: it must ask for those to continue its path.
+    /// Whether the caller's process may have several threads.
+    ///
+    /// For such a process, `/proc` cannot [prove](crate::callers::threads) that a thread which goes on computing has
+    /// processed its reply. Only the thread's next request proves that. So such a caller may cache only the names of
+    /// directories, and without their attributes: it must then request the attributes to continue its path.
     pub fn has_several_threads(&self) -> bool {
         !proc::is_only_thread(self.tid)
     }
 
     /// Prepare the reply to a change of this mount, after which the kernel updates these names itself. The request must
-    /// not fail afterwards.
+    /// not fail afterwards, because the kernel would then keep names whose grants have ended.
     pub async fn after_name_change(&self, changed: &[ChangedName<'_>]) {
         let Some(names) = self.mounted.kernel.names() else { return };
         let mut grants = Vec::new();
@@ -135,16 +147,19 @@ impl Call {
         }
     }
 
-    /// End these grants with the reply. Each comes with the name to which the kernel moves it, if any.
+    /// End these grants when the caller has processed its reply. Each grant comes with the name to which the kernel
+    /// moves its cached name, if the change is a rename.
     async fn follow_kernel(&self, names: &CachedNames, grants: Vec<(GrantId, Option<&Location>)>) {
         let mut ids: Vec<GrantId> = grants.iter().map(|(id, _)| *id).collect();
-        // A late reply would give its cache time to the changed name.
+        // A late reply to an earlier lookup would give its cache time to the changed name, so wait for those replies.
         names.wait_until_processed(ids.clone()).await;
 
-        // A renamed name keeps its remaining cache time. If the new name may not be cached, wait for its end.
+        // The kernel gives the remaining cache time of a renamed name to the new name, which therefore needs a grant.
+        // Go on as soon as the new name proves fit for caching, or else when that grant has expired.
         for (id, to) in grants {
             let Some(to) = to else { continue };
             let Some(moved) = names.grants().copy(id, to) else { continue };
+            // The query brings the new name into the proxy's cache, where `may_cache` looks for it.
             let is_kept = async { self.query(lookup(to)).await.is_ok() && self.may_cache(names, moved).await };
             tokio::select! {
                 biased;
@@ -153,7 +168,8 @@ impl Call {
             }
         }
 
-        // The kernel updates only one of several duplicates of a directory, so the grants there can only expire.
+        // The kernel may know a moved directory under several node ids, and updates the names under only one of them.
+        // So the grants in such a directory must stay until they expire.
         ids.retain(|id| self.has_one_node(id.parent));
         names.end_with_reply(ids, self.caller());
     }
@@ -174,6 +190,7 @@ impl Call {
         if is_of_snapshots || names.policy().is_contended(parent, Instant::now()) {
             return false;
         }
+        // The kernel must know both inodes under one node id each, and must have the parent's current permissions.
         if !self.has_one_node(parent) || name.found.is_some_and(|ino| !self.has_one_node(ino)) {
             return false;
         }
@@ -182,26 +199,28 @@ impl Call {
             return false;
         }
 
-        // Under a lease, the answer is in memory only if no change of it has been announced.
+        // Under a lease, the proxy drops a cached answer as soon as it hears of a change that touches the answer.
         let is_unchanged = self.proxy().has_lease() && self.cached(&lookup(&name.at)).is_some();
         is_unchanged && self.is_right(&name).await
     }
 
-    /// Whether the name leads where the kernel thinks, and a lookup would bring the kernel no new owner or ACL.
+    /// Whether the cached name is right: it leads where the kernel thinks, and the kernel has the inode's current mode,
+    /// owner and link count. An inode with an ACL never passes, because nothing shows whether a cached ACL is current.
     async fn is_right(&self, name: &CachedName) -> bool {
         let CachedName { at, found } = name;
         let current = self.ask(ask::lookup(at.parent, at.name.clone())).await;
         let Some(ino) = *found else { return current == Err(Errno::ENOENT) };
         let Some(current) = current.ok().filter(|current| current.ino == ino) else { return false };
         let is_known = self.inodes().with(ino, |inode| {
-            inode.learn(&current);
+            inode.note_attributes(&current);
             inode.has_known_permissions() && !inode.may_have_acl()
         });
         is_known == Some(true) && self.ask(ask::list_xattrs(ino)).await.is_ok_and(|names| !lists_acl(&names))
     }
 
-    /// Whether the kernel knows this inode as exactly one node that stays where it is. The root of a mount of a
-    /// subdirectory does not count: it can become another directory without any change of this inode.
+    /// Whether the kernel knows this inode under exactly one FUSE node id, and is not moving it to another parent. This
+    /// is false for the root of a mount of a subdirectory, which another directory can replace without any change of
+    /// this inode.
     fn has_one_node(&self, ino: Ino) -> bool {
         self.mounted.kernel.directory_nodes().has_one_stable_node(ino) && !self.mounted.root.is_followed(ino)
     }

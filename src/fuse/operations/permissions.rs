@@ -1,9 +1,10 @@
 //! Permission checks that the kernel does not make, or makes with outdated attributes.
 //!
 //! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last
-//! accepted, and another mount may have changed them since. For example, another machine runs `chmod 600` on a file,
-//! and the kernel [discards](super::coherence) the reply with the new mode. The mount knows that the mode has changed,
-//! and so checks each open of the file again.
+//! accepted, and another mount may have changed them since. For example, another machine runs `chmod 600` on a file.
+//! This mount replies with the new mode, but the kernel [discards](super::coherence) that reply, because another thread
+//! has updated the inode meanwhile. The mount knows that the mode has changed, and so checks each open of the file
+//! again.
 
 use super::call::{Call, typed};
 use crate::abi::errno::{CallKind, of_failure};
@@ -24,9 +25,12 @@ pub const NOBODY: u32 = u32::MAX;
 pub const ACCESS_LIST: &str = "system.posix_acl_access";
 
 impl Call {
-    /// The caller is about to get these attributes. If they are those of a directory with new permissions, the caller's
-    /// next lookup there is checked again. Other lookups are not checked: overlayfs repeats them as a user who may have
-    /// no access to the layer.
+    /// The caller is about to get these attributes. If they are those of a directory with new permissions, the kernel
+    /// may discard them, and permit a search by the old ones. So record that the caller's next lookup there must be
+    /// checked.
+    ///
+    /// Only a lookup that follows such a check by the kernel is checked again. Checking all lookups would break
+    /// overlayfs, which repeats lookups in its layers with the id of a user who may have no access to the layer.
     pub fn note_recheck(&self, inode: &Attributes) {
         if self.credentials.uid == 0 || inode.kind != FileKind::Directory {
             return;
@@ -38,10 +42,11 @@ impl Call {
         }
     }
 
-    /// Check the permission to search this directory, if the kernel may have checked it with old attributes.
+    /// Check the permission to search this directory, if the kernel may have checked it with old attributes: either
+    /// with the last known ones [during an outage](super::waiting), or as [`Call::note_recheck`] has recorded.
     ///
-    /// A check stays due until it has passed. If the lookup of a known name fails, Linux 6.1 repeats the lookup, but
-    /// not its own check (`fuse_dentry_revalidate`).
+    /// The record is removed only after the check has passed. If the lookup of a known name fails, Linux 6.1 repeats
+    /// the lookup without checking the permission again (`fuse_dentry_revalidate`), so the repetition must fail too.
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
         let kernel = &self.mounted.kernel;
         let uid = self.credentials.uid;
@@ -63,8 +68,8 @@ impl Call {
         if self.credentials.uid == 0 {
             return Ok(());
         }
-        let changed = self.inodes().with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
-        let Some(inode) = changed.flatten() else { return Ok(()) };
+        let if_changed = self.inodes().and_then(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
+        let Some(inode) = if_changed else { return Ok(()) };
         self.check_access(&inode, wanted).await
     }
 
@@ -75,6 +80,7 @@ impl Call {
         if directory.kind != FileKind::Directory {
             return Err(Errno::ENOTDIR);
         }
+        // In a sticky directory, only the owner of the directory may run a transaction.
         if directory.mode & libc::S_ISVTX != 0 {
             self.check_owner_strictly(&directory)?;
         }
@@ -92,7 +98,7 @@ impl Call {
             if is_forbidden {
                 return Err(Errno::EPERM);
             }
-            // A mount point cannot be removed or renamed.
+            // A mount point cannot be removed or renamed. One with this name counts unless it is in another directory.
             let name = OsStr::from_bytes(at.name.as_bytes());
             for point in mount_points.iter().filter(|point| point.ends_with(name)) {
                 if !self.is_elsewhere(point, ino).await {
@@ -103,7 +109,7 @@ impl Call {
         Ok(())
     }
 
-    /// Whether this path from the mount's root certainly is an entry of another directory than `directory`.
+    /// Whether the parent of this path is certainly not `directory`. The path begins at the root of the mount.
     async fn is_elsewhere(&self, path: &Path, directory: Ino) -> bool {
         let Some(parent) = path.parent().filter(|_| path.is_absolute()) else { return false };
         let mut parts: Vec<&[u8]> = self.mounted.root.path.iter().map(|name| name.as_bytes()).collect();
@@ -112,7 +118,8 @@ impl Call {
         self.ask_for_change(ask::resolve(&parent_in_tree)).await.is_ok_and(|found| found.ino != directory)
     }
 
-    /// As [`Call::check_owner`], where the kernel has not checked the capabilities of root.
+    /// As [`Call::check_owner`], but root must have the capability too, unless its capabilities cannot be read. This is
+    /// for changes that the kernel does not reserve for the owner, so that it has not checked that capability.
     pub(super) fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
         let is_owner = self.credentials.uid == file.uid
             || rights::may_act_as_owner(self.tid, self.credentials, file)
@@ -142,9 +149,10 @@ impl Call {
         }
     }
 
-    /// Check a change of mode, owner or times. For an open descriptor, the kernel compares the caller with the owner
-    /// that the file had when its attributes were last read. Without this check, a former owner could still open the
-    /// file to others.
+    /// Check a change of mode, owner or times against the current owner.
+    ///
+    /// For a call such as `fchmod`, the kernel does not ask for the attributes first, and compares the caller with the
+    /// owner that it last saw. Without this check, a former owner could still give others access to the file.
     pub async fn check_set_attributes(&self, ino: Ino, changes: &AttributeChanges) -> Result<(), Errno> {
         let AttributeChanges { mode, uid, gid, size: _, atime, mtime } = changes;
         let sets_owner = uid.is_some() || gid.is_some();
@@ -168,10 +176,12 @@ impl Call {
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    /// Check a change of an attribute by its alias `keelfs.*`. The kernel restricts `user.*` on symbolic links, whose
-    /// mode lets everybody write, and in sticky directories, but it does not know the alias. There only the owner may
-    /// change it. Otherwise every user could let the links of others expire, or set a time to live for new files in
-    /// `/tmp`.
+    /// Check a change of an extended attribute `user.keelfs.*` that is made under its alias `keelfs.*`.
+    ///
+    /// Everybody may write to a symbolic link, and to a directory such as `/tmp`. The kernel therefore restricts
+    /// `user.*` on links and on sticky directories, but it does not know the alias. So on those inodes, the mount lets
+    /// only the owner use the alias. Otherwise every user could let the links of others expire, or set a time to live
+    /// for new files in `/tmp`.
     pub async fn check_alias_change(&self, ino: Ino) -> Result<(), Errno> {
         let attributes = self.attributes(ino).await?;
         let is_open_to_all = match attributes.kind {
@@ -185,8 +195,8 @@ impl Call {
     /// Check a change of an attribute `security.*`, which needs an administrator.
     ///
     /// Linux 6.1 skips its own check of `security.*` if the security module `bpf` is active, as on Debian
-    /// (`security_inode_setxattr`). Any user could then change the access lists that Samba enforces on other machines.
-    /// Root needs no capability here, because overlayfs copies attributes for root in a container.
+    /// (`security_inode_setxattr`). Any user could then change the access lists that Samba stores there, and enforces
+    /// on other machines. Root needs no capability here, because overlayfs copies attributes for root in a container.
     pub fn check_security_change(&self) -> Result<(), Errno> {
         let is_allowed = self.credentials.uid == 0 || rights::is_administrator(self.tid, self.credentials);
         if is_allowed { Ok(()) } else { Err(Errno::EPERM) }
@@ -201,10 +211,12 @@ impl Call {
         }
     }
 
-    /// Check that the caller may remove this file from a sticky directory. The kernel has checked the file that it saw
-    /// at the name; another mount may have replaced it since. `ESTALE` makes the kernel look up the name and check
-    /// again, but only once. So the nearest state is enough to permit the removal, and a refusal is confirmed with a
-    /// linearizable query.
+    /// Check that the caller may remove this file, in case the directory is sticky. The kernel has checked the file
+    /// that it saw at the name, but another mount may have replaced that file since.
+    ///
+    /// The first check uses the connected node's own state, which may be stale. A refusal is `ESTALE`, which makes the
+    /// kernel look up the name and check again. The kernel does so only once, so a stale state must not cause a
+    /// refusal, and the mount confirms it with linearizable queries.
     pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
         if uid == 0 || uid == file.uid {
@@ -249,6 +261,7 @@ pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> 
     } else if caller.gid == file.gid {
         group_may
     } else {
+        // The caller may or may not be in the file's group, so both sets of bits must permit the open.
         group_may && others_may
     }
 }

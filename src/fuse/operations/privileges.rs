@@ -1,14 +1,17 @@
 //! When a file loses its *privileges*: the setuid bit, the setgid bit and its capabilities.
 //!
-//! The state machine drops them with each change of the owner or the content, but lets root keep the bits in a write.
-//! overlayfs needs two corrections of that rule, for which FUSE sends no flag (docs/kernel.md has the sources):
+//! The state machine drops the privileges with each change of the owner or the content. Only a write by root keeps the
+//! two bits. If this mount is the upper layer of an overlayfs, that rule is wrong in two cases, and FUSE has no flag
+//! for either (docs/kernel.md has the sources):
 //!
 //! * A *copy-up*, with which overlayfs copies a file to its upper layer, must lose nothing. It sets the capabilities,
-//!   the size, the mode and the owner, in this order. The mount recognizes it by a missing request: before a real
-//!   `truncate` or `chown`, the kernel asks for the capabilities under the inode's lock. So the mount records who has
-//!   just set privileges, and that request clears the record.
-//! * A write through an overlay comes with the credentials of root, who has mounted the overlay. So the mount reads the
-//!   rights of the thread itself.
+//!   the size, the mode and the owner, in this order, so the state machine would drop what the earlier steps have set.
+//!   The mount recognizes a copy-up by a missing request. Before a real `truncate` or `chown`, the kernel reads the
+//!   file's capabilities, and during a copy-up it does not. So the mount records the thread that has just set
+//!   privileges, the *setter*, and a read of the capabilities clears that record. If the record is still there at the
+//!   setter's next change, that change belongs to a copy-up.
+//! * A user's write through an overlay must drop the bits, but it comes with the credentials of root, who has mounted
+//!   the overlay. So the mount reads the rights of the thread itself from `/proc`.
 
 use super::call::Call;
 use super::permissions::NOBODY;
@@ -22,9 +25,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 impl Call {
-    /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability
-    /// `CAP_FSETID`; the state machine lets root alone keep the bits. So a root without the capability writes as
-    /// [`NOBODY`].
+    /// Choose the credentials for a write, so that it keeps the setuid and setgid bits only if `keeps_setuid`.
+    ///
+    /// The kernel decides that by the capability `CAP_FSETID`, but the state machine decides by the user id, and lets
+    /// root keep the bits. So a root without the capability writes as [`NOBODY`].
     pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
         if !keeps_setuid && self.credentials.uid == 0 {
             self.credentials.uid = NOBODY;
@@ -32,13 +36,15 @@ impl Call {
         self
     }
 
-    /// As [`Call::into_writer`], for requests in which the kernel does not send its decision about the thread.
+    /// As [`Call::into_writer`], where the kernel's decision is missing, or is about the root who has mounted an
+    /// overlay. For root, this reads the thread's own capabilities instead.
     pub fn into_checked_writer(self) -> Call {
         let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid, self.credentials);
         self.into_writer(keeps_setuid)
     }
 
-    /// The caller has set this extended attribute.
+    /// The caller has set this extended attribute. If it has set the capabilities of a file without a name, that may be
+    /// the first step of a copy-up, so record the caller as the setter.
     pub fn note_xattr_set(&self, ino: Ino, name: &OsStr) {
         if name.as_bytes() == CAPABILITIES && self.handles().is_nameless(ino) {
             self.handles().replace_privilege_setter(ino, Some(self.privilege_setter()));
@@ -57,22 +63,26 @@ impl Call {
         mut changes: AttributeChanges,
         keeps_setuid: bool,
     ) -> Result<Attributes, Errno> {
-        let _resize = self.begin_resize(ino, changes.size.unwrap_or(0));
+        let may_extend = changes.size.is_some_and(|size| size > 0);
+        let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         self.check_set_attributes(ino, &changes).await?;
 
+        // Take the record of the last setter. If that is the caller, this change is a step of a copy-up.
         let setter = self.privilege_setter();
         let sets_mode = changes.mode.is_some();
         let previous_setter = self.handles().replace_privilege_setter(ino, None);
         let is_copy_up = previous_setter == Some(setter);
         let capabilities = if is_copy_up { self.keep_privileges(ino, &mut changes).await? } else { None };
 
-        // Before a write, the kernel demands that privileges are dropped. FUSE sends that as a request without changes.
+        // Before a write that must drop privileges, FUSE sends a request without any changes. For that request and for
+        // a truncation, the thread's own rights decide whether the bits are dropped.
         let precedes_write = changes == AttributeChanges::default();
         let mut call = self.into_writer(keeps_setuid);
         if precedes_write || changes.size.is_some() {
             call = call.into_checked_writer();
         }
-        if precedes_write && call.credentials.uid == NOBODY {
+        let must_drop_bits = call.credentials.uid == NOBODY;
+        if precedes_write && must_drop_bits {
             call.drop_set_id_bits(ino).await?;
         }
         let changed = call.change_attributes(ino, handle, changes).await?;
@@ -82,9 +92,9 @@ impl Call {
             let name = Bytes::from_static(CAPABILITIES);
             call.submit(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
         }
-        // A new mode may be the next step of a copy-up. overlayfs copies a regular file without a name, so no other
-        // mount can change the file between these steps. Special files have a name, but their privileges have no
-        // effect.
+        // A new mode may be a step of a copy-up, so record the caller as the setter for the next step. For a regular
+        // file that is safe only while it has no name, as during a copy-up: no other mount can then change the file
+        // between the steps. overlayfs copies special files under a name, but their privileges have no effect.
         let is_special = !matches!(changed.kind, FileKind::File | FileKind::Directory);
         if sets_mode && (is_special || call.handles().is_nameless(ino)) {
             call.handles().replace_privilege_setter(ino, Some(setter));
@@ -92,13 +102,17 @@ impl Call {
         Ok(changed)
     }
 
-    /// Make a change of owner keep the mode. Returns the capabilities that the changes will drop.
+    /// Prepare a step of a copy-up, so that it loses no privileges. A change of the owner would drop the two bits, so
+    /// the present mode is added to the `changes`. Returns the capabilities, if the changes will drop any.
     async fn keep_privileges(&self, ino: Ino, changes: &mut AttributeChanges) -> Result<Option<Bytes>, Errno> {
-        if changes.uid.is_some() || changes.gid.is_some() {
+        let sets_owner = changes.uid.is_some() || changes.gid.is_some();
+        let drops_capabilities = sets_owner || changes.size.is_some();
+        if !drops_capabilities {
+            return Ok(None);
+        }
+        if sets_owner {
             let file = self.ask_for_change(ask::attributes(ino)).await?;
             changes.mode.get_or_insert(file.mode);
-        } else if changes.size.is_none() {
-            return Ok(None);
         }
         match self.ask_for_change(ask::xattr(ino, Bytes::from_static(CAPABILITIES))).await {
             Err(Errno::NO_XATTR) => Ok(None),
@@ -106,8 +120,8 @@ impl Call {
         }
     }
 
-    /// Drop the setuid and setgid bits by an allocation, which changes nothing else. Setting the mode instead could
-    /// undo a `chmod` by another mount.
+    /// Drop the setuid and setgid bits by allocating one byte: the state machine treats that as a write, but it changes
+    /// no content. Setting the mode instead could undo a concurrent `chmod` by another mount.
     async fn drop_set_id_bits(&self, ino: Ino) -> Result<(), Errno> {
         let file = self.ask_for_change(ask::attributes(ino)).await?;
         if file.kind == FileKind::File && file.mode & (libc::S_ISUID | libc::S_ISGID) != 0 {

@@ -1,11 +1,14 @@
-//! `.snapshots`: the snapshots of a directory, shown as a directory in it. Only the mount knows this name.
+//! `.snapshots`: the snapshots of a directory, shown as a directory in it. The cluster has no such directory; the mount
+//! makes it up.
 //!
-//! For example, `docs/.snapshots/monday/report` is the file `docs/report` in the snapshot `monday`. The kernel knows
-//! all inodes in `.snapshots` by [aliases](crate::files::alias), which this file translates to the cluster's numbers.
-//! The inodes outside of snapshots are called *live*.
+//! For example, `docs/.snapshots/monday/report` is the file `docs/report` in the snapshot `monday`. The inodes outside
+//! of snapshots are called *live*. The kernel knows `.snapshots` and all inodes in it by made-up numbers, called
+//! [*aliases*](crate::files::alias). An [`Alias`] stands for the cluster's inode `ino`, reached through the
+//! `.snapshots` of the live directory `entered`. For `.snapshots` itself, `ino` is that live directory too.
 //!
-//! The name appears when a lookup finds no real entry, and no listing contains it. Programs can still use the name for
-//! themselves: a call that creates `.snapshots` does not find it, and a call that changes it gets a real directory.
+//! No listing contains `.snapshots`. Only a lookup finds it, and only if the directory has no real entry of that name.
+//! Programs can still use the name for themselves. If a system call is about to create `.snapshots`, its lookup finds
+//! nothing. If a call changes `.snapshots`, the mount first creates a real directory in its place.
 //!
 //! Programs in a snapshot may have security flaws that were fixed since. So files have no set-ID bits or capabilities
 //! here, and devices are hidden.
@@ -32,6 +35,7 @@ impl Call {
         let uid = self.credentials.uid;
         let access = self.mounted.options.snapshots;
         let is_denied = access == SnapshotAccess::Off || (access == SnapshotAccess::Root && uid != 0);
+        // The replay process, which repeats the changes of other mounts for inotify, sees only real entries.
         if is_denied || self.mounted.replay.is_replay(tid) {
             return Err(Errno::ENOENT);
         }
@@ -43,10 +47,13 @@ impl Call {
         let live = self.cluster_attributes(directory).await?;
         let is_owner_or_root = uid == live.uid || uid == 0;
         let others_may_write = live.mode & 0o022 != 0;
-        // Another user may want to create the name, and has no use for the snapshots.
+        // If only the owner may open `.snapshots`, it is useless to other users. In a directory that they may write to,
+        // it would even keep them from using the name.
         let is_in_the_way = access == SnapshotAccess::Owner && !is_owner_or_root && others_may_write;
-        let created = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.ok().flatten();
-        if is_in_the_way || created.is_some_and(|name| name == SNAPSHOTS) {
+        // The kernel refuses to create a name that a lookup has found. So read the caller's system call from `/proc`.
+        let created_name = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.unwrap_or(None);
+        let is_being_created = created_name.is_some_and(|name| name == SNAPSHOTS);
+        if is_in_the_way || is_being_created {
             return Err(Errno::ENOENT);
         }
         self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
@@ -72,8 +79,10 @@ impl Call {
     }
 
     /// Check that the caller could have reached this directory of a snapshot when the snapshot was taken. The kernel
-    /// has checked only the live directories above it. A parent that refused the caller then, and still does, is
-    /// ignored: the caller has come past it, through a bind mount.
+    /// has checked only the live directories above it, whose permissions may have been stricter then.
+    ///
+    /// A parent is *closed* if the caller may not search it. A parent that was closed then, and still is, does not
+    /// count: the caller has evidently got past it, through a bind mount.
     async fn check_former_parents(&self, directory: Ino) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -102,21 +111,25 @@ impl Call {
         Ok(closed)
     }
 
-    /// The reply to a lookup that has found this alias.
+    /// The reply to a lookup that has found this alias. `EOVERFLOW`: the alias's number, which is a hash, already
+    /// stands for another inode.
     async fn alias_entry(&self, alias: Alias, shown: Attributes) -> Result<Entry, Errno> {
-        // This records the alias, and keeps the record until the entry has counted its own lookup.
+        // The mount remembers an alias while a lookup of it is counted. This guard counts one until `entry` has done
+        // so.
         let _recorded = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
         self.entry(shown).await
     }
 
     /// Answer a query about an alias, with the numbers that the kernel knows.
     pub(super) async fn query_alias(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
+        // Redirect the query to the cluster's inode.
         match query.about(alias.ino) {
             query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
             // The parent of a snapshot's top directory is `.snapshots`.
             Query::Parent { ino } if ino.live() == alias.entered => {
                 Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
             }
+            // Hide the capabilities, both their value and their name in the list.
             Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
             query @ Query::ListXattrs { .. } => {
                 let names: Bytes = typed(self.query_proxy(query).await?)?;
@@ -129,13 +142,15 @@ impl Call {
         }
     }
 
-    /// Answer a query about `.snapshots` itself, which the cluster does not have.
+    /// Answer a query about `.snapshots` itself, which the cluster does not have. The query's `ino` is the live
+    /// directory that contains `.snapshots`.
     async fn query_snapshots_directory(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
         Ok(match query {
             Query::Attributes { ino } => {
                 Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(ino).await?))
             }
             Query::Parent { ino } => Answer::Attributes(self.cluster_attributes(ino).await?),
+            // Each snapshot is one entry. Its log index serves as the cookie, the position in the listing.
             Query::ReadDirectory { ino, after, .. } => {
                 let entry = |snapshot: SnapshotEntry| DirectoryEntry {
                     name: snapshot.name,
@@ -155,6 +170,7 @@ impl Call {
     pub(super) fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let Some(alias) = self.handles().alias(query.inode()?) else { return self.cached(query) };
         let answer = self.cached(&query.about(alias.ino))?;
+        // For `.snapshots` itself, the cached answer is about the live directory, and so does not apply.
         if alias.is_snapshots_directory() {
             return None;
         }
@@ -178,18 +194,21 @@ impl Call {
         self.live_ino(number).await
     }
 
-    /// The live inode for a request that cannot work on snapshots. An alias is `EROFS`, unless it is a `.snapshots`
-    /// that a real directory has replaced.
+    /// The live inode for a request that cannot work on snapshots. For an alias this fails with `EROFS`, unless the
+    /// alias is a `.snapshots` that a real directory has replaced.
     pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
+        // The kernel takes the request for a change of the alias, and will not update its names in the real directory.
         self.before_hidden_change(real).await;
         Ok(real)
     }
 
     /// The real directory that has taken the place of this `.snapshots`, for programs that still have the alias open.
-    /// The kernel has not checked the permissions of the real directory. So all but its owner and root get `ESTALE`,
-    /// and must look it up again.
+    /// `None`: there is no such directory, or the alias is not `.snapshots` itself.
+    ///
+    /// The kernel has checked the permissions of the alias, and not those of the real directory. So all callers but its
+    /// owner and root get `ESTALE`, which makes the kernel look the name up again.
     pub(super) async fn real_directory(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
         if !alias.is_snapshots_directory() {
             return Ok(None);
@@ -208,7 +227,7 @@ impl Call {
     }
 
     /// Create a real directory `.snapshots`. It gets the mode and the owner that the alias has shown, because a program
-    /// does not set what seems right already.
+    /// that has seen the wanted values there will not set them again.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
         let above = self.cluster_attributes(parent).await?;
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
@@ -220,6 +239,7 @@ impl Call {
             Err(Errno::EEXIST) => return Ok(()),
             made => typed(made?)?,
         };
+        // The new directory belongs to the caller, and only root may give it away.
         if self.credentials.uid == 0 {
             let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
             self.submit(Command::SetAttributes { ino: real.ino, changes }).await?;
@@ -237,7 +257,7 @@ impl Call {
 
     async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
         match self.query_proxy(ask::snapshots(directory, self.mounted.root.ino()).query).await {
-            // The node runs an earlier release.
+            // Nodes of earlier releases lack this query.
             Err(Errno::EOPNOTSUPP) => Ok(Vec::new()),
             answer => typed(answer?),
         }
@@ -247,7 +267,8 @@ impl Call {
         typed(self.query_proxy(Query::Attributes { ino }).await?)
     }
 
-    /// The attributes of `.snapshots` in this live directory.
+    /// The attributes of `.snapshots` in this live directory. Its mode and owner express the mount option `snapshots`,
+    /// so that the kernel enforces who may enter.
     fn as_snapshots_directory(&self, live: Attributes) -> Attributes {
         let access = self.mounted.options.snapshots;
         let allowed_bits = if access == SnapshotAccess::All { 0o777 } else { 0o700 };
@@ -257,7 +278,8 @@ impl Call {
     }
 }
 
-/// An inode of a snapshot as the kernel gets it, if it was reached from this alias.
+/// The attributes that the kernel gets for an inode of a snapshot: with an alias as its number, and without set-ID
+/// bits. `from`: any alias within the same `.snapshots`.
 fn shown(from: Alias, found: Attributes) -> Attributes {
     let privileges = if found.kind == FileKind::Directory { 0 } else { libc::S_ISUID | libc::S_ISGID };
     Attributes { ino: Alias { ino: found.ino, ..from }.number(), mode: found.mode & !privileges, ..found }

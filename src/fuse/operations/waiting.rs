@@ -3,10 +3,14 @@
 //! Two kinds of calls must not wait:
 //!
 //! * `df` must answer meanwhile, and so must `ls -l` of the directory above the mount. Both examine the mount point. So
-//!   during an outage, these requests get what the mount has last known. But the kernel uses the same attributes to
-//!   check permissions, which may have changed. So the mount marks the caller as *unchecked* in that directory. Its
-//!   next lookup, listing or read of an attribute checks the permissions again, once the majority is back.
-//! * A killed process must end meanwhile, although its exit releases locks and writes pages back.
+//!   during an outage, requests about the mount's root get the last answers that the mount has seen. But the kernel
+//!   also checks permissions with those attributes, and the permissions may have changed since. So the mount marks the
+//!   caller as *unchecked* in that directory. The caller's next lookup, listing or read of an extended attribute there
+//!   waits for the majority, and checks the permissions again.
+//! * A killed process must be able to end meanwhile, although its exit normally waits until its locks are released and
+//!   its mapped pages are written back.
+//!
+//! [`Call::or_in_outage`] implements both: it races the normal work of a request against a substitute result.
 
 use super::call::{Call, typed};
 use super::contents::Reported;
@@ -34,14 +38,15 @@ use tokio::time::{sleep, sleep_until};
 pub const UNCHECKED: u64 = 1 << 60;
 /// The deadline of a call that has none: in effect, as long as the mount exists.
 pub const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// A call that takes so long makes the mount look for the majority.
+/// When a call has taken this long, the mount checks whether the majority is lost.
 const SUSPICION_TIME: Duration = Duration::from_secs(1);
-/// The first call of a thread waits at least so long for a current answer. That is longer than `keelfs doctor` waits
-/// for a mount, so an outage does not look healthy.
+/// Even during an outage, the first call of a thread waits this long for a current answer before it gets the last known
+/// one. That is longer than `keelfs doctor` waits for a mount, so that the mount does not look healthy to it.
 const CURRENT_TIME: Duration = Duration::from_secs(3);
 /// How often a request checks whether the processes that wait for it are ending.
 const EXIT_POLL: Duration = Duration::from_millis(500);
-/// The attributes that `ls -l` reads. The kernel also needs the first before it lets another user open the mount point.
+/// The extended attributes of the root that the mount remembers, because `ls -l` reads them. The kernel also reads the
+/// ACL before it lets a user other than the owner open the mount point.
 const REMEMBERED_XATTRS: [&str; 3] = [ACCESS_LIST, "system.posix_acl_default", "security.selinux"];
 
 impl Mounted {
@@ -61,7 +66,8 @@ impl Mounted {
         }
     }
 
-    /// Get the first answers for `df`, in case an outage begins before anybody has asked.
+    /// Fetch the root's attributes and the capacity once, so that there are last known answers even if an outage begins
+    /// before any program has asked.
     pub async fn prepare_for_outage(self: Arc<Self>) {
         let Some(outage) = self.outage.clone() else { return };
         let root = self.root.ino();
@@ -96,6 +102,8 @@ impl Call {
         self.or_in_outage(current, last_known).await
     }
 
+    /// `opendir`. If the kernel may have checked the open with the last known permissions, the handle is marked as
+    /// unchecked, and each listing through it checks them again.
     pub async fn open_directory(&self, inode: INodeNo) -> Result<Opened, Errno> {
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await?;
@@ -111,7 +119,8 @@ impl Call {
 
     pub async fn get_xattr(&self, inode: INodeNo, name: &OsStr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
-        // Reading `user.*` needs the permission to read the inode.
+        // Reading `user.*` needs the permission to read the inode, which the kernel may have checked with old
+        // attributes.
         if name.as_bytes().starts_with(b"user.") {
             let is_unchecked = self.take_unchecked(ino);
             if is_unchecked {
@@ -134,6 +143,8 @@ impl Call {
         let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT) else {
             return self.current_xattr(ino, asked).await;
         };
+        // An error such as "no such attribute" is an answer to remember too. So both futures yield the whole `Result`
+        // as their value.
         let current = async {
             let answer = self.current_xattr(ino, asked).await;
             outage.note_root_xattr(asked, &answer);
@@ -167,20 +178,25 @@ impl Call {
         self.or_in_outage(current, last_known).await
     }
 
-    /// Wait until the locks that a close ends are `released`. A process that is ending gets no further signal, and
-    /// cannot be killed. So it does not wait through an outage; the release continues without it.
+    /// Wait until the locks that a close ends are `released`.
+    ///
+    /// If the close is part of the caller's exit, no signal could end this wait. So an exiting caller does not wait
+    /// through an outage, and the release continues in the background.
     pub async fn await_release(&self, released: impl Future) -> Result<(), Errno> {
         let current = async {
             let released = tokio::time::timeout_at(self.deadline.into(), released).await;
             released.map(drop).or(Err(Errno::ETIMEDOUT))
         };
-        let unless_exiting = async |outage: &Outage| during_outage(outage, || proc::is_exiting(self.tid)).await;
-        self.or_in_outage(current, unless_exiting).await
+        let once_exiting = async |outage: &Outage| wait_for_outage_and(outage, || proc::is_exiting(self.tid)).await;
+        self.or_in_outage(current, once_exiting).await
     }
 
-    /// Wait until pages of this file are `written` back. An ending process waits for that, and cannot be killed. The
-    /// pages of a [claimed](crate::locks::claims) index may be dropped when all its users are ending, because SQLite
-    /// and LMDB build the index anew when they find no other user.
+    /// Wait until pages of this file are `written` back.
+    ///
+    /// An exiting process waits for its pages, and no signal ends that wait. During an outage, the mount gives up the
+    /// pages in one case: the file is the shared index of an SQLite or LMDB database, which this mount has
+    /// [claimed](crate::locks::claims) for itself, and all processes that have locked it are exiting. No data is lost
+    /// then, because the next user builds the index anew.
     pub(super) async fn await_pages(
         &self,
         ino: Ino,
@@ -191,11 +207,11 @@ impl Call {
             let is_claimed = self.mounted.locks.claim_session(ino).is_some();
             is_claimed && !users.is_empty() && users.into_iter().all(proc::is_ending)
         };
-        self.or_in_outage(written, async |outage: &Outage| during_outage(outage, is_abandoned).await).await
+        self.or_in_outage(written, async |outage: &Outage| wait_for_outage_and(outage, is_abandoned).await).await
     }
 
-    /// Mark the caller as unchecked in this directory. `false`: there is no space for the mark, so the caller must not
-    /// get the last known permissions.
+    /// Mark the caller as unchecked in this directory. Root needs no mark. Returns `false` if there is no space for the
+    /// mark, so that the caller must not get the last known permissions.
     fn note_unchecked(&self, outage: &Outage, directory: Ino) -> bool {
         self.credentials.uid == 0 || outage.note_unchecked(directory, self.tid)
     }
@@ -207,14 +223,15 @@ impl Call {
         outage.take_unchecked(directory, self.tid)
     }
 
-    /// Wait for the `current` result. During an outage, return the `substitute` instead, if there is one.
+    /// Wait for the `current` result. If there is an outage meanwhile, return the result of `substitute` instead. If
+    /// that is `None`, keep waiting for the current result.
     async fn or_in_outage<T>(
         &self,
         current: impl Future<Output = Result<T, Errno>>,
         substitute: impl AsyncFnOnce(&Outage) -> Option<T>,
     ) -> Result<T, Errno> {
         let Some(outage) = &self.mounted.outage else { return current.await };
-        let substitute = async {
+        let during_outage = async {
             // A command such as `df` makes several calls. Only its first one waits for a current answer.
             if !outage.has_just_answered(self.tid) {
                 sleep_until((self.arrived + CURRENT_TIME).into()).await;
@@ -227,7 +244,7 @@ impl Call {
         tokio::select! {
             biased;
             result = current => result,
-            result = substitute => Ok(result),
+            result = during_outage => Ok(result),
         }
     }
 
@@ -247,6 +264,7 @@ impl Call {
     }
 }
 
+/// The query for an extended attribute, or for the list of names.
 fn question(asked: RootXattr, ino: Ino) -> ask::Ask<Bytes> {
     match asked {
         RootXattr::Names => ask::list_xattrs(ino),
@@ -254,9 +272,9 @@ fn question(asked: RootXattr, ino: Ino) -> ask::Ask<Bytes> {
     }
 }
 
-/// Wait until a condition about ending processes holds during an outage. The result is a substitute for
-/// [`Call::or_in_outage`].
-async fn during_outage(outage: &Outage, condition: impl Fn() -> bool) -> Option<()> {
+/// Wait until there is an outage and the condition holds. The result is always `Some`, so that it can serve as the
+/// substitute in [`Call::or_in_outage`].
+async fn wait_for_outage_and(outage: &Outage, condition: impl Fn() -> bool) -> Option<()> {
     while !(outage.is_on() && condition()) {
         sleep(EXIT_POLL).await;
     }

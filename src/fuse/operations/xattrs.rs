@@ -1,16 +1,17 @@
 //! Extended attributes on a mount, and the targets of symbolic links. Compare-and-swap and expiry begin here.
 //!
-//! The names `user.keelfs.*` (alias `keelfs.*`) are not stored. Their values are computed, and most settings become a
-//! command ([`syntax::set_attribute`]). For example, setting `user.keelfs.cas` to `41\nhello` sends
+//! The names `user.keelfs.*` are *virtual*: they are not stored. Reading one computes its value, and setting one
+//! usually becomes a command ([`syntax::set_attribute`]). For example, setting `user.keelfs.cas` to `41\nhello` sends
 //! `Replace { expected: 41, .. }` with the body `hello`, and setting `user.keelfs.ttl` to `30s` sends `SetExpiry`.
+//! Each virtual name also has the *alias* `keelfs.*`.
 //!
 //! Invariants:
 //!
 //! * Only the state machine lets a swap succeed. The mount may refuse a swap that has already lost, to save an entry.
 //! * Other names in `user.*`, `trusted.*` and `security.*` are stored. The rest is refused with `EOPNOTSUPP`, because a
 //!   stored `system.*` attribute would have no effect.
-//! * `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether
-//!   they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
+//! * The exceptions are `system.posix_acl_access` and `_default`, the ACLs. The kernel checks who may set them and
+//!   whether they are valid, and enforces them. It keeps an ACL as long as it may cache the inode's attributes.
 //! * Setting `security.*` needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for file capabilities. A security module (SELinux,
 //!   IMA) may refuse its own names. Without a module, these attributes are plain data, as on a local disk.
 
@@ -32,20 +33,22 @@ use std::time::{Instant, UNIX_EPOCH};
 /// The log shows at most so much of a value that was refused, in bytes.
 const SHOWN_BYTES_MAX: usize = 60;
 const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
-/// The records of nightly backups are not listed. Otherwise `rsync -X` would delete them.
-const OWN_PREFIX: &[u8] = syntax::NIGHTLY_RECORD_PREFIX.as_bytes();
+/// Nightly backups keep their records in attributes with this prefix. Lists omit them, because `rsync -X` would
+/// otherwise delete them.
+const NIGHTLY_PREFIX: &[u8] = syntax::NIGHTLY_RECORD_PREFIX.as_bytes();
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
-/// The `security.*` attributes with rules of their own. The kernel may change them for a caller without privileges.
+/// The `security.*` attributes that the kernel checks by rules of their own. It may change them on behalf of a caller
+/// without privileges, so the mount demands no administrator for them.
 const KERNEL_NAMES: [&[u8]; 4] = [b"capability", b"selinux", b"ima", b"evm"];
 
-/// Whether attributes of this name are supported. The name is not that of an access list.
+/// Whether attributes of this name are supported. Callers must handle the two names of ACLs before they ask.
 pub fn is_supported(name: &OsStr) -> bool {
     let name = name.as_bytes();
     let is_stored = STORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     is_stored || syntax::virtual_name(name).is_some()
 }
 
-/// `names`: a list of extended attributes, each followed by NUL.
+/// Whether this list of extended attributes contains an ACL. Each name in the list is followed by NUL.
 pub fn lists_acl(names: &[u8]) -> bool {
     names.split(|&byte| byte == 0).any(|name| AclKind::named(name).is_some())
 }
@@ -63,6 +66,8 @@ impl Call {
             of_refusal(&refusal)
         };
         match syntax::virtual_name(name.as_bytes()).and_then(Virtual::named) {
+            // A content that is too large for one attribute is passed in parts, which the mount collects in memory.
+            // Setting `cas-staged` then swaps the collected content in.
             Some(Virtual::Stage) => {
                 let Part { id, offset, bytes } = Part::parse(&value).map_err(refused)?;
                 self.check_xattr_change(ino, name).await?;
@@ -87,8 +92,9 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            // Only the owner may make or change a folder for temporary files. Such a folder also deletes files in
-            // subdirectories to which the caller has no access.
+            // Only the owner may make or change a folder for temporary files, because such a folder also deletes files
+            // in subdirectories to which the caller has no access. The first two commands make such a folder.
+            // `SetDefaultTtl` concerns one only if the directory is a folder already.
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
                 let makes_folder = !matches!(command, Command::SetDefaultTtl { .. });
                 if makes_folder || self.is_temporary_folder(ino).await? {
@@ -101,7 +107,7 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            // The expected version 0 is left to the state machine, which has an error of its own for it.
+            // The expected version 0 means "no file". The state machine has its own error for that, so skip the check.
             Command::Replace { ino, expected, .. } if expected != LogIndex(0) => {
                 self.check_swap(ino, expected).await?;
                 self.submit_with(command, body).await.map(drop)
@@ -110,8 +116,8 @@ impl Call {
         }
     }
 
-    /// Whether this directory is a folder for temporary files. Only then has its `default-ttl` a word after the
-    /// duration.
+    /// Whether this directory is a folder for temporary files. Its `default-ttl` then has a space and a word after the
+    /// duration, as in `1h unchanged`.
     async fn is_temporary_folder(&self, ino: Ino) -> Result<bool, Errno> {
         match self.ask_for_change(ask::xattr(ino, "user.keelfs.default-ttl".into())).await {
             Err(errno) if errno == Errno::ENODATA => Ok(false),
@@ -119,11 +125,13 @@ impl Call {
         }
     }
 
-    /// Refuse a swap that has already lost, which saves the upload and an entry in the log. Only a higher version than
-    /// the expected one proves that. A lower version does not, because a queued change has no version yet.
+    /// Refuse the swap of a running program (`ETXTBSY`), and a swap that has already lost (`EBUSY`).
+    ///
+    /// Refusing a lost swap here saves the upload and an entry in the log. Only a version above the expected one proves
+    /// the loss. A lower version does not, because a change that write-behind has queued has no version yet.
     async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
         let found = self.ask_for_change(ask::attributes(ino)).await?;
-        // The kernel protects a running program only against an open for writing.
+        // The kernel protects a running program only against an open for writing, and a swap needs no such open.
         if self.handles().is_running(ino) && !self.is_script(ino).await? {
             return Err(Errno::ETXTBSY);
         }
@@ -138,6 +146,7 @@ impl Call {
         Ok(start.map_err(|failure| of_failure(&failure, CallKind::Change))? == "#!")
     }
 
+    /// The key under which the mount collects the parts of one content. The program chooses the `id`.
     fn content_key(&self, ino: Ino, id: &[u8]) -> ContentKey {
         ContentKey { ino, uid: self.credentials.uid, id: id.into() }
     }
@@ -156,17 +165,19 @@ impl Call {
         let sender = self.sender().await?;
         let staged = self.proxy().stage_content(sender, &content).await;
         let staged = staged.map_err(|failure| of_failure(&failure, CallKind::Change))?;
-        // The upload may have taken seconds.
+        // The upload may have taken seconds, so check again.
         self.check_swap(ino, expected).await?;
         let pieces = staged.iter().map(InUse::ino).collect();
         match self.submit(Command::ReplaceStaged { ino, expected, expiry, pieces }).await {
-            // The pieces have ended with the session that staged them.
+            // The session has ended since the upload, and the cluster has deleted its pieces. Report that as a lost
+            // swap, which the program can repeat.
             Err(Errno::EINVAL) if self.proxy().live_session() != sender.session => Err(Errno::EBUSY),
             swapped => swapped.map(drop),
         }
     }
 
-    /// The sender of a change that takes several commands. Fails if the caller has lost a lock.
+    /// The session, credentials and timeout for a change that takes several commands, all in one session. Fails if the
+    /// caller has lost a lock.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, CallKind::Change);
         let session = match self.may_write(None).await.map_err(failed)?.session() {
@@ -177,15 +188,17 @@ impl Call {
         Ok(Sender { session, credentials: self.credentials, timeout })
     }
 
-    /// `user.keelfs.txn`: a failed check is `EBUSY`, as with `cas`.
+    /// `user.keelfs.txn`: run a transaction, which makes some checks and then changes several names in this directory
+    /// at once. A failed check is `EBUSY`, as with `cas`.
     async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
+        // The kernel sees only a `setxattr`, and will not update the names that it has cached in the directory.
         self.before_hidden_change(directory).await;
         let failed = |failure| of_failure(&failure, CallKind::Change);
         let sender = self.sender().await?;
         let checks = transaction.checks.len();
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
-            // The positions count the checks first, and then the steps.
+            // `position` says which part has failed. It counts the checks first, and then the steps.
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),
             Reply::Aborted { why, .. } => Err(of_refusal(&why)),
             _ => Ok(()),
@@ -213,8 +226,9 @@ impl Call {
         self.submit_attribute(ino, command, Bytes::new()).await
     }
 
-    /// A new access list clears the setgid bit, unless the caller is in the file's group or has the capability. The
-    /// kernel would send its decision only with SETXATTR_EXT, which fuser does not support.
+    /// Set an ACL. A new access ACL clears the setgid bit, unless the caller is in the file's group or has
+    /// `CAP_FSETID`. The mount decides that itself: the kernel sends its decision only with `FUSE_SETXATTR_EXT`, which
+    /// fuser does not support.
     async fn set_acl(&self, ino: Ino, kind: AclKind, value: Bytes) -> Result<(), Errno> {
         let attributes = self.attributes(ino).await?;
         self.check_owner(&attributes)?;
@@ -227,6 +241,7 @@ impl Call {
         self.submit(Command::SetAcl { ino, kind, acl: Some(value), keep_setgid }).await.map(drop)
     }
 
+    /// The checks before an attribute is set or removed that the kernel does not make reliably, or cannot make.
     async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         let name = name.as_bytes();
         if self.mounted.options.read_only_attributes && syntax::virtual_name(name).is_some() {
@@ -235,6 +250,7 @@ impl Call {
         if needs_administrator(name) {
             return self.check_security_change();
         }
+        // The kernel applies its restrictions for `user.*` only to the full name, and not to the alias.
         let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }
@@ -256,10 +272,10 @@ impl Call {
     /// The names that the caller gets in a list, each followed by NUL. As on other file systems, `trusted.*` is listed
     /// only for callers who may read it, because programs that copy files fail if they cannot read a listed attribute.
     pub fn visible_xattr_names(&self, stored: &[u8]) -> Bytes {
-        let names = without(OWN_PREFIX, stored);
+        let names = without(NIGHTLY_PREFIX, stored);
         let public = without(b"trusted.", &names);
-        // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each
-        // file.
+        // Ask for the caller's capabilities only if the list has a `trusted.*` name. That question is slow, and `ls -l`
+        // lists the names of each file.
         if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public }
     }
 
@@ -268,19 +284,21 @@ impl Call {
     }
 }
 
+/// Whether this is a name in `security.*` for which neither the kernel nor the security module Smack has its own rules.
 fn needs_administrator(name: &[u8]) -> bool {
     let Some(name) = name.strip_prefix(b"security.") else { return false };
     !KERNEL_NAMES.contains(&name) && !name.starts_with(b"SMACK64")
 }
 
-/// Whether this expiry is a date that has begun. A date begins at 00:00, so today's would delete the file at once.
+/// Whether this value of `user.keelfs.expires` is today's date or an earlier one. A date means 00:00 of that day, so
+/// such a value would delete the file at once.
 fn is_past_date(value: &[u8]) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let date = syntax::strip_inside(value).unwrap_or(value);
     syntax::parse_date(date).is_some_and(|begins| begins.unsigned_abs() <= now)
 }
 
-/// The stored form of a name: an alias `keelfs.*` becomes `user.keelfs.*`, other names stay.
+/// The name that the cluster knows: an alias `keelfs.*` becomes `user.keelfs.*`, and other names stay as they are.
 fn full_name(name: &OsStr) -> Bytes {
     match syntax::virtual_name(name.as_bytes()) {
         Some(word) => Bytes::from([VIRTUAL_PREFIX, word].concat()),

@@ -1,12 +1,14 @@
 //! Whether the kernel has accepted the attributes in a reply, and whether it may cache them.
 //!
-//! Only a reply can bring the kernel a new mode, owner or link count, or a smaller size. But the kernel
-//! [discards](super) a reply if another thread updates its copy meanwhile. For example, another machine runs `chmod`,
-//! and a `stat` here gets the new mode while a second thread finishes a write. So the mount delays such a reply until
-//! earlier updates are processed, and *protects* it: later updates wait until the reply is processed.
+//! The kernel keeps a *copy* of each inode's attributes. Only a reply can give the copy a new mode, owner or link
+//! count, or a smaller size; a *notification*, which the mount sends without a request, cannot. But a reply is *in
+//! flight* until its thread, the *caller*, runs again, and the kernel [discards](super) it if another thread updates
+//! the copy meanwhile. For example, another machine runs `chmod`, and a `stat` here gets the new mode while a second
+//! thread finishes a write. So the mount delays such a reply until earlier updates are processed, and *protects* it:
+//! later updates wait until the reply is processed.
 //!
 //! The attributes are *settled* once the kernel has had them unchanged for [`SETTLE_TIME`]. No older reply is in flight
-//! by then, so the kernel may cache them.
+//! by then, so the kernel may cache them. They are *steady* if the same holds for all attributes but the times.
 
 use super::known::{DecisiveAttributes, KernelInode, Steadiness};
 use super::replies::Caller;
@@ -19,8 +21,9 @@ impl KernelInode {
     /// Record that a reply with the newest attributes is about to be sent. `is_discarded`: a notification precedes the
     /// reply, so the kernel will discard it.
     ///
-    /// If the kernel needs the reply, but other threads may still make it discard the reply, returns the time until
-    /// which to delay it. The kernel will then accept the reply to the caller's next request.
+    /// Returns the time until which to delay the reply, if the kernel needs it while the updates of other threads are
+    /// in flight. The kernel may discard this reply nevertheless. But those updates are processed after the delay, so
+    /// the kernel will accept the reply to the caller's next request.
     pub fn note_reply(&mut self, caller: Caller, is_discarded: bool) -> Option<Instant> {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
@@ -37,7 +40,10 @@ impl KernelInode {
             self.replies.protected.add(caller.tid, self.now, delay + PROCESS_TIME);
         }
 
-        let smallest_size = self.size.lower_bound.min(new.size);
+        // The lower bound of the kernel's size in case it discards the reply. `accept` overwrites the present bound.
+        let lower_bound_if_discarded = self.size.lower_bound.min(new.size);
+
+        // A reply that the kernel needs counts as accepted only if nothing is known to discard it.
         let may_be_discarded = is_discarded || delay_until.is_some();
         let is_accepted = !needs_reply || !may_be_discarded;
         if is_accepted {
@@ -45,21 +51,22 @@ impl KernelInode {
         }
         // An older reply that is still in flight may make the kernel discard this reply too, and keep a smaller size.
         if !is_accepted || self.replies.outdated.until(caller).is_some() {
-            self.size.lower_bound = smallest_size;
+            self.size.lower_bound = lower_bound_if_discarded;
         }
         delay_until
     }
 
-    /// Record that a reply contains these attributes. Returns whether they are settled, and no cached page is outdated.
+    /// Record that a reply contains these attributes, and mark them as settled or steady if their time has come.
+    /// Returns whether they are settled, and no cached page is outdated.
     ///
-    /// `drops_acls`: the kernel dropped its cached ACLs before the request, which it does not always do for a lookup.
-    /// Only such a request can settle the attributes, because no older ACL may remain.
+    /// `drops_acls`: the request is one for attributes, before which the kernel drops its cached ACLs, and no lookup.
+    /// Only such a request can settle the attributes, because an older ACL could otherwise be cached with them.
     pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, caller: Caller) -> bool {
         if *replied != self.newest {
             return false;
         }
 
-        // The time counts from the first reply that the kernel cannot have discarded.
+        // `SETTLE_TIME` counts from the first reply that the kernel cannot have discarded: nothing else was in flight.
         let discarding = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
         let is_undisturbed = discarding.iter().all(|replies| replies.until(caller).is_none());
         if is_undisturbed && !self.needs_reply() {
@@ -67,12 +74,15 @@ impl KernelInode {
             let sent = *self.caching.sent.get_or_insert(self.now);
             self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
         }
+        // With settled attributes, no reply with a larger size is in flight any more.
         if self.caching.is_settled {
             self.size.upper_bound = self.accepted.size;
         }
 
-        // The attributes become steady in the same way, but a change of the times does not restart that wait.
+        // A request for attributes also proves that the kernel has created its own inode.
         self.caching.is_created |= drops_acls;
+
+        // The attributes become steady after the same time, but a change of the times does not restart that wait.
         if drops_acls && self.caching.steady_sent.is_some_and(|sent| caller.arrived >= sent + SETTLE_TIME) {
             self.caching.steadiness = Steadiness::Steady;
         }
@@ -90,11 +100,12 @@ impl KernelInode {
     /// of the lease of that permission. `None`: the kernel had no permission, and must not be notified.
     pub fn revoke_grant(&mut self) -> Option<Instant> {
         let lease_end = self.caching.granted.take()?;
+        // The notification makes the kernel discard the replies in flight, whichever thread they are for.
         self.replies.revoking.add(UNKNOWN_THREAD, self.now, PROCESS_TIME);
         Some(lease_end)
     }
 
-    /// Whether the kernel may still have older permissions than the newest ones.
+    /// Whether the kernel may still have an older mode or owner, so that the mount must repeat its permission checks.
     pub fn needs_recheck(&self) -> bool {
         self.has_new_permissions && self.caching.steadiness == Steadiness::Unsteady
     }

@@ -1,5 +1,11 @@
-//! [`KernelInode`]: the mount's record of what the kernel has of one inode. The [parent module](super) explains the
-//! kernel's *copy* of the attributes, and when the kernel *discards* a reply. The other files add the methods.
+//! [`KernelInode`]: the mount's record of what the kernel has of one inode.
+//!
+//! The kernel keeps a *copy* of the inode's attributes, and pages of its content. The mount updates the copy with its
+//! replies to requests, and with *notifications*, which it sends without a request. A reply is *in flight* until the
+//! thread that has asked runs again. The kernel then *discards* the reply if anything else has updated the copy since
+//! the request began. The mount sees neither the copy nor the discards, so this record holds what the mount can infer.
+//!
+//! This file defines the record. The other files of the [parent module](super) add most of its methods.
 
 use super::replies::{Replies, Unprocessed};
 use crate::kernel_cache::readers::Readers;
@@ -14,7 +20,7 @@ pub struct KernelInode {
     pub newest: Attributes,
     /// The attributes that the mount expects in the kernel's copy.
     pub(super) accepted: DecisiveAttributes,
-    /// Somebody else has changed the mode or the owner since the kernel first got the inode.
+    /// Another client has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
     pub size: Size,
     pub pages: Pages,
@@ -22,7 +28,7 @@ pub struct KernelInode {
     pub replies: Replies,
     /// Where lookups have found the inode.
     pub(super) name: NameUse,
-    /// Held while the kernel is being updated, and while a link is being removed.
+    /// Held while a request sends notifications about the inode, and while one of several hard links is being removed.
     pub lock: Arc<tokio::sync::Mutex<()>>,
     /// The current time, which [`KernelInode::at`] sets.
     pub(super) now: Instant,
@@ -32,17 +38,19 @@ pub struct KernelInode {
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Size {
-    /// The kernel's size is at least this. It is below the accepted size after a reply that may have been discarded.
+    /// The kernel's size is at least this. If the kernel may have discarded a reply with a larger size, this stays
+    /// below the size in [`KernelInode::accepted`].
     pub(super) lower_bound: u64,
     /// The kernel's size is at most this, also after the replies in flight.
     pub(super) upper_bound: u64,
-    /// The size in the last reply that the kernel never discards.
+    /// The size in the last *unconditional* reply: one that the kernel never discards, such as the reply to `chmod`.
     pub(super) unconditional: u64,
-    /// The attributes that the [refresher](crate::kernel_cache::refresher) gets as its reply, during a refresh.
+    /// Set while the [refresher](crate::kernel_cache::refresher), a thread of the mount, requests the attributes in
+    /// order to lower the kernel's size. It gets these attributes as its reply.
     pub refreshing: Option<Attributes>,
     /// A notification that raises the size is being sent.
     pub is_extending: bool,
-    /// The number of [resizes](KernelInode::begin_resize) that await their reply.
+    /// The number of truncations and allocations that may extend the file, and that await their reply.
     pub(super) resizes: u32,
 }
 
@@ -54,31 +62,37 @@ pub struct Pages {
     pub(super) version: Option<LogIndex>,
     /// When the kernel has last asked for data to fill a page.
     pub(super) last_read: Option<Instant>,
+    /// The threads that may be reading the pages.
     pub readers: Readers,
-    /// Replies after which the kernel clears a range of the cached pages, whatever they contain by then.
+    /// The replies in flight to requests that have made a hole. After such a reply, the kernel fills the hole's range
+    /// of the cached pages with zeros, whatever they contain by then.
     pub(super) clearing: Unprocessed,
 }
 
-/// Whether the kernel may cache the newest attributes.
+/// Whether the kernel may cache the newest attributes, and so use them without a request. It may do so only if it
+/// certainly has them already: they must be *settled*, or at least *steady* (see [`Steadiness`]).
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Caching {
-    /// When the first reply with the newest attributes was sent that the kernel cannot have discarded.
+    /// When the mount first sent the newest attributes in a reply that the kernel cannot have discarded.
     pub(super) sent: Option<Instant>,
-    /// The attributes are [settled](KernelInode::settle): the kernel has the newest ones, and no older ACL.
+    /// The attributes are [settled](KernelInode::settle): the kernel has had the newest ones for a while, and has no
+    /// older ACL.
     pub(super) is_settled: bool,
-    /// The kernel may cache the attributes. This is the end of the lease under which it got them.
+    /// `Some`: the mount has let the kernel cache the attributes, under a lease that ends at this time.
     pub granted: Option<Instant>,
     pub(super) steadiness: Steadiness,
     /// As `sent`, but a change of the times alone does not reset it.
     pub(super) steady_sent: Option<Instant>,
-    /// The kernel has asked for the attributes, so it has created its inode. Until then it may miss a notification.
+    /// The kernel has asked for the attributes, which proves that it has created its own inode. Until then, a
+    /// notification may find no inode, and have no effect.
     pub(super) is_created: bool,
-    /// The number of requests for an ACL that have found one, or still may.
+    /// The number of the kernel's requests for an ACL that have found one, or that are still running.
     pub(super) acl_reads: u32,
 }
 
-/// Whether the kernel certainly has the newest [`DecisiveAttributes`], whichever replies it discards.
+/// Whether the kernel certainly has the newest mode, owner, link count and size, whichever replies it discards. Unlike
+/// settled attributes, steady ones may have times that keep changing.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) enum Steadiness {
     /// The kernel has them all.
@@ -100,7 +114,7 @@ pub(super) struct NameUse {
     pub(super) moved: Option<Instant>,
 }
 
-/// The attributes on which the kernel bases its own decisions.
+/// The attributes on which the kernel bases its own decisions, such as permission checks and `SEEK_END`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct DecisiveAttributes {
     pub(super) permissions: Permissions,
@@ -126,12 +140,14 @@ pub enum Purpose {
     ReadPages,
 }
 
-/// The notifications that the mount must send about a file. They are sent in the order of the fields.
+/// The notifications that the mount must send about a file, usually before a reply. The steps are taken in the order of
+/// the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Update {
     /// Drop the pages from this offset on.
     pub drop_from: Option<u64>,
-    /// The last dropped page may end in zeros, so wait for its [readers](crate::kernel_cache::readers).
+    /// Wait for the [threads](crate::kernel_cache::readers) that may still be reading a dropped page. The last page has
+    /// zeros after the former end of the file, which they would return as data once the size has risen.
     pub awaits_readers: bool,
     /// Make the kernel discard the replies in flight, even if no pages are dropped and the size does not rise.
     pub discards: bool,
@@ -162,21 +178,25 @@ impl KernelInode {
         self
     }
 
-    /// Record attributes that the cluster has returned, unless they are older than the newest ones.
-    pub fn learn(&mut self, found: &Attributes) {
-        // The ctime comes first, because a change in the queue of write-behind has its time, but no log index yet.
+    /// Record attributes that the cluster has returned as the newest ones, unless they are older.
+    pub fn note_attributes(&mut self, found: &Attributes) {
+        // Compare the ctime before the log index (`change`): a change that write-behind has queued already has its
+        // time, but no log index yet.
         let is_older = (found.ctime, found.change) < (self.newest.ctime, self.newest.change);
         if is_older || *found == self.newest {
             return;
         }
         self.note_difference(DecisiveAttributes::of(&self.newest), DecisiveAttributes::of(found));
         self.newest = *found;
+
+        // The new attributes must settle anew, and every reply in flight has older ones.
         self.caching.sent = None;
         self.caching.is_settled = false;
         self.replies.outdated = self.replies.all;
     }
 
-    /// Queued changes are lost, so the next attributes count as the newest ones, whatever their time.
+    /// The changes that write-behind had queued are lost, so the cluster has older attributes than this record. Reset
+    /// the ctime, so that the cluster's next answer counts as the newest.
     pub fn note_lost_changes(&mut self) {
         self.newest.ctime = Timestamp::default();
     }
@@ -189,7 +209,7 @@ impl KernelInode {
         old.permissions != new.permissions || old.nlink != new.nlink || old.size > new.size
     }
 
-    /// The kernel is about to take these attributes.
+    /// Record that the kernel is about to accept a reply with these attributes.
     pub(super) fn accept(&mut self, replied: &Attributes) {
         self.accepted = DecisiveAttributes::of(replied);
         self.size.lower_bound = self.accepted.size;
@@ -199,7 +219,8 @@ impl KernelInode {
 
 impl DecisiveAttributes {
     pub(super) fn of(inode: &Attributes) -> DecisiveAttributes {
-        // The kernel does nothing with the size and the links of a directory, which change with each entry.
+        // The kernel decides nothing by the size of anything but a file, or by the link count of a directory. Both
+        // count as 0 here, so that a new entry in a directory is no difference.
         let nlink = if inode.kind == FileKind::Directory { 0 } else { inode.nlink };
         let size = if inode.kind == FileKind::File { inode.size } else { 0 };
         let permissions = Permissions { mode: inode.mode, uid: inode.uid, gid: inode.gid };

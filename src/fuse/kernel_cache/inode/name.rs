@@ -1,18 +1,24 @@
-//! Whether the kernel may [cache](crate::kernel_cache::names) the name of an inode.
+//! Whether an inode's history allows the kernel to [cache its name](crate::kernel_cache::names).
+//!
+//! The reply to a lookup can let the kernel cache the name for a short time. That time begins only when the thread
+//! that has asked runs again and processes the reply, which may be much later.
 
 use super::known::{DecisiveAttributes, KernelInode};
 use keelfs_fs::Location;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// For this time after a move, the kernel may not cache the inode's name. A late reply with the former name would move
-/// a directory back in the kernel, and the cache time of the new name could then make the former name valid. No thread
-/// processes a reply later than this.
+/// For this time after an inode has moved, the kernel may not cache its name.
+///
+/// Suppose that `a/d` was renamed to `b/d`, and a thread has not yet processed an earlier reply with `a/d`. That reply
+/// makes the kernel move the directory back, and the cache time of `b/d` would then make `a/d` valid. The mount assumes
+/// that no thread processes a reply later than this.
 const STABLE_TIME: Duration = Duration::from_secs(60);
 
 impl KernelInode {
-    /// Record that a lookup has found the inode at this name. Returns whether that is its only name, and it has not
-    /// moved lately. With several names, a command could change the inode without touching the inode or this name.
+    /// Record that a lookup has found the inode at this name. Returns whether the name is stable: the inode has no
+    /// other name, and has not moved lately. With several names, a command on another name could change the inode, and
+    /// the mount would not know that the change concerns this name.
     pub fn note_lookup(&mut self, at: &Location) -> bool {
         let hash = xxh3_64_with_seed(at.name.as_bytes(), at.parent.0);
         let former_hash = self.name.hash.replace(hash);
@@ -24,11 +30,13 @@ impl KernelInode {
 
     /// Whether a thread may sleep while it processes the reply to its lookup, before the name's cache time begins.
     ///
-    /// The mount takes a sleep as proof that the thread has processed its reply, so the kernel may not cache such a
-    /// name. The thread may sleep to create the kernel's inode, and to drop the pages of a file whose size or
-    /// modification time is new. An open file can get pages at any moment.
+    /// The mount takes any sleep of the thread as proof that the cache time has begun. If the thread can sleep earlier,
+    /// that proof is wrong, so the kernel may not cache the name.
     pub fn may_delay_lookup(&self, is_open: bool) -> bool {
+        // At the first lookup, the kernel creates its own inode, and may wait for memory.
         let is_new = self.name.hash.is_none() && !self.caching.is_created;
+        // Until the attributes have settled, the size or the modification time may be new to the kernel. The thread
+        // then waits to drop the file's cached pages. An open file can get such pages at any moment.
         let may_drop_pages = (is_open || self.uses_pages()) && !self.caching.is_settled;
         is_new || may_drop_pages
     }

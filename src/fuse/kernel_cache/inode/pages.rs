@@ -1,8 +1,9 @@
 //! Whether the pages of a file in the kernel's page cache are current.
 //!
 //! The mount records the version of the file at the first read into a page. For example, a program maps a file at
-//! version 41, and another mount writes version 42. The pages are then outdated, and the mount has the kernel drop them
-//! with its next reply about the file's attributes.
+//! version 41, and another mount writes version 42. The pages are then outdated. Before its next reply with the file's
+//! attributes, the mount sends a *notification* (a FUSE message without a request) that drops the pages. The methods
+//! here only record and decide: they return such a notification as an [`Update`].
 
 use super::known::{KernelInode, Update};
 use super::replies::Caller;
@@ -15,24 +16,25 @@ impl KernelInode {
         self.pages.version.get_or_insert(self.newest.version);
         self.pages.last_read = Some(self.now);
         self.pages.readers.note(caller.tid, self.now);
-        // A thread that has made a hole may still fill these pages with zeros.
+        // Another thread that has just made a hole may still fill these pages with zeros (see `note_hole`).
         if self.pages.clearing.until(caller).is_some() {
-            self.note_lost_pages();
+            self.mark_pages_outdated();
         }
     }
 
-    /// This thread is about to get the reply to a request that has made a hole. It then fills that range of the cached
-    /// pages with zeros, even if they have newer data by then. So until it has done so, no page counts as current.
+    /// Record that this thread is about to get the reply to a request that has made a hole. When it processes the
+    /// reply, it fills the hole's range of the cached pages with zeros, even if they have newer data by then. So until
+    /// then, no page counts as current.
     pub fn note_hole(&mut self, tid: u32) {
         self.pages.clearing.add(tid, self.now, CLEAR_TIME);
         if self.has_pages() {
-            self.note_lost_pages();
+            self.mark_pages_outdated();
         }
     }
 
-    /// Record that the kernel may have pages with bytes that the file does not have. They count as older than any
-    /// version.
-    pub fn note_lost_pages(&mut self) {
+    /// Record that the kernel may have pages with bytes that the file does not have. The pages get the version 0, which
+    /// is older than any real version, so they count as outdated until they are dropped.
+    pub fn mark_pages_outdated(&mut self) {
         self.pages.version = Some(LogIndex(0));
     }
 
@@ -49,8 +51,8 @@ impl KernelInode {
         self.pages.version.is_some_and(|version| version < self.newest.version)
     }
 
-    /// The notification that drops the pages from this offset on, if there are any.
-    pub fn drop_pages(&self, from: u64) -> Option<Update> {
+    /// The notification that drops the pages from this offset on. `None`: the kernel has no pages of the file.
+    pub fn update_to_drop_pages(&self, from: u64) -> Option<Update> {
         self.has_pages().then_some(Update {
             drop_from: Some(from),
             awaits_readers: true,
@@ -61,10 +63,11 @@ impl KernelInode {
 
     /// The notification that must precede the reply to a change that raises the kernel's size to `size`.
     ///
-    /// The cached page at the former end has zeros in place of what others have appended since, so it must be dropped.
-    /// Any end may lie within a page, because the kernel chooses the sizes of pages.
+    /// The cached page at the former end has zeros after that end, where other mounts may have appended data since.
+    /// With the larger size, programs would read those zeros, so the page must be dropped. This is done even if the end
+    /// seems to lie between two pages, because the kernel may cache a file in larger units.
     pub fn update_before_growth(&self, size: u64) -> Option<Update> {
         let former_end = self.accepted.size;
-        if size > former_end { self.drop_pages(former_end) } else { None }
+        if size > former_end { self.update_to_drop_pages(former_end) } else { None }
     }
 }

@@ -1,7 +1,12 @@
 //! The replies about an inode that are in flight: their threads may not have processed them yet.
 //!
-//! A thread processes its reply when it next runs, which the mount cannot see. So the mount assumes a time limit for
-//! each reply. It records no single replies, but only when all replies of one kind will have been processed.
+//! The kernel keeps a *copy* of each inode's attributes. A reply updates the copy only when its thread next runs. And
+//! the kernel *discards* the reply if anything else has updated the copy since the request began: another reply, or a
+//! *notification*, which the mount sends without a request. So before the mount replies, it must know what else is in
+//! flight.
+//!
+//! The mount cannot see when a thread runs, so it assumes a time limit for each reply. It records no single replies,
+//! but only when all replies of one kind will have been processed.
 
 use crate::callers::UNKNOWN_THREAD;
 use std::time::{Duration, Instant};
@@ -21,19 +26,23 @@ pub struct Caller {
 pub struct Replies {
     /// All replies that update the copy.
     pub(super) all: Unprocessed,
-    /// The replies that were sent before the mount learned the newest attributes.
+    /// The replies with older attributes than the newest ones that the mount has seen.
     pub(super) outdated: Unprocessed,
-    /// Replies and notifications that make the kernel discard the other replies in flight, such as that to a write.
+    /// Notifications, and the replies to writes. They make the kernel discard the other replies in flight, so the mount
+    /// delays a reply that the kernel needs until they are processed.
     pub(super) invalidating: Unprocessed,
-    /// The notification that drops cached attributes. It discards the replies in flight too, but no reply waits for it.
+    /// The notifications that end the caching of attributes. They too make the kernel discard the replies in flight,
+    /// but the mount delays no reply for them.
     pub(super) revoking: Unprocessed,
-    /// The replies that the kernel must not discard. Notifications and the replies to writes wait for them.
+    /// The replies that the kernel must not discard, as with a new mode. Notifications and the replies to writes wait
+    /// for them.
     pub protected: Unprocessed,
-    /// The last reply that the kernel accepts even after newer ones. The kernel locks the inode for such a request.
+    /// The last reply that the kernel never discards, such as that to `chmod`. Earlier ones need no record, because the
+    /// kernel locks the inode for such a request until the reply is processed.
     pub(super) unconditional: Unprocessed,
     /// The replies to truncations and allocations that may extend the file.
     pub(super) resizing: Unprocessed,
-    /// The replies after which the kernel lowers the number of links.
+    /// The replies to the removal of a hard link, after which the kernel itself lowers the link count in the copy.
     pub unlinking: Unprocessed,
 }
 
@@ -42,7 +51,7 @@ pub struct Replies {
 pub struct Unprocessed {
     /// When all of them will have been processed. `None`: there is no such reply.
     pub(super) until: Option<Instant>,
-    /// The thread that has got all of them. [`UNKNOWN_THREAD`] also stands for several threads.
+    /// The thread to which all of them go. [`UNKNOWN_THREAD`]: that thread is unknown, or there are several.
     pub(super) tid: u32,
 }
 
@@ -54,8 +63,8 @@ impl Unprocessed {
         self.until = self.until.max(Some(now + time));
     }
 
-    /// Until when these replies can interfere with the caller's request. `None`: all were processed when that request
-    /// arrived.
+    /// Until when these replies can interfere with the caller's request. The time may have passed by now. `None`: all
+    /// of them had been processed when that request arrived.
     pub fn until(&self, caller: Caller) -> Option<Instant> {
         // A thread that sends a request has processed its own earlier replies.
         let are_callers_own = caller.tid != UNKNOWN_THREAD && caller.tid == self.tid;

@@ -1,14 +1,19 @@
-//! Which sizes the kernel's copy of a file's attributes may have, and how the mount brings it the newest size.
+//! Which sizes the kernel's *copy* of a file's attributes may have, and how the mount brings it the newest size.
 //!
-//! `SEEK_END` and reads of cached pages use the size in the copy, and the kernel may [discard](super) the reply that
-//! would correct it. So the mount keeps a lower and an upper bound of that size, and does not rely on the reply:
+//! `SEEK_END` and reads of cached pages take the size from the copy. A reply should update the copy, but it is *in
+//! flight* until its thread, the *caller*, runs again. The kernel then [discards](super) the reply if anything else has
+//! updated the copy since the request began: a write, another reply, or a *notification*, which the mount sends without
+//! a request. So the mount keeps a lower and an upper bound of the size in the copy, and does not rely on the reply:
 //!
 //! * If the file has grown, say from 100 to 200 bytes, a notification raises the size before the reply. Outdated pages
 //!   are dropped first. Otherwise programs would read zeros from the cached page after byte 100.
-//! * If the file has shrunk, no notification helps. The [refresher](crate::kernel_cache::refresher) asks for the
-//!   attributes until the kernel has accepted a reply.
-//! * The kernel never discards an *unconditional* reply, as to `chmod`, however late its thread processes it. Such a
-//!   reply would bring an old size back, so replies with another size wait for it.
+//! * If the file has shrunk, no notification can lower the size. A thread of the mount, the
+//!   [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has accepted a reply.
+//! * The kernel never discards an *unconditional* reply, such as that to `chmod`, however late its thread processes it.
+//!   Such a reply would bring an old size back, so replies with another size wait for it.
+//!
+//! The methods only record and decide. An [`Update`] describes the notifications that the mount must then send. Each
+//! field of `self.replies` tells `until` when the replies of one kind to other threads may be in flight.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
@@ -18,8 +23,8 @@ use keelfs_fs::{Attributes, LogIndex};
 use std::time::{Duration, Instant};
 
 impl KernelInode {
-    /// Record that the reply to a read of pages ends at `end`, which the kernel takes for the end of the file. The data
-    /// is that of `version`. `false`: the file has grown beyond `end` since, so the reply would wrongly lower the size.
+    /// Record a *short read*: the reply to a read of pages has the data of `version`, and ends early, at `end`. The
+    /// kernel lowers its size to `end`. Returns `false` if that would be wrong, because the file has grown since.
     pub fn note_short_read(&mut self, end: u64, version: LogIndex, caller: Caller) -> bool {
         if end < self.accepted.size {
             self.size.lower_bound = self.size.lower_bound.min(end);
@@ -28,22 +33,23 @@ impl KernelInode {
         version >= self.newest.version || end >= self.newest.size
     }
 
-    /// The notification that must precede a reply with the newest attributes. `None`: the reply alone is right.
+    /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
         let size = DecisiveAttributes::of(&self.newest).size;
         let has_grown = is_open && size > self.size.lower_bound;
 
-        // The kernel may yet accept an older reply to another thread, with a smaller size, and discard this reply.
+        // An older reply to another thread may be in flight, with a smaller size. If the kernel accepted that reply, it
+        // would discard this one. The file would then seem too short, even if the copy has too large a size now.
         let must_discard_older = has_grown && self.replies.outdated.until(caller).is_some();
         let may_seem_shorter = must_discard_older && size < self.accepted.size;
 
-        // Another thread's write or notification may make the kernel discard this reply anyway. A notification then
-        // loses nothing. But a seek needs no pages, so a notification helps it only by raising the size.
+        // If another thread's write or notification is in flight, the kernel may discard this reply anyway, so one more
+        // notification does no harm. It helps by dropping pages or by raising the size, and a seek reads no pages.
         let may_be_discarded = self.replies.invalidating.until(caller).is_some();
         let notification_helps = may_be_discarded && (has_grown || purpose != Purpose::SeekEnd);
 
-        // During a resize, `stat` shows at most the size in the copy. `lower_bound` does not tell that size, because it
-        // counts replies that the kernel may have discarded for the resize.
+        // While a truncation or an allocation extends the file, the kernel discards all other replies, and `stat` shows
+        // at most the size in the copy. `lower_bound` may count such a discarded reply, so `has_grown` can miss this.
         let is_stat_limited = purpose == Purpose::Unknown && self.is_resizing(caller);
 
         let is_reply_unreliable = may_seem_shorter || notification_helps || is_stat_limited;
@@ -61,8 +67,9 @@ impl KernelInode {
         })
     }
 
-    /// Whether the caller needs something that only the reply can bring, and needs nothing else. A notification would
-    /// then do harm, because it makes the kernel discard the reply.
+    /// Whether the reply should be sent without a notification, which would make the kernel discard it. That is so if
+    /// the caller needs something that only a reply can bring, such as a smaller size, and no outdated page will
+    /// remain.
     fn prefers_reply(&self, caller: Caller, purpose: Purpose) -> bool {
         let size = DecisiveAttributes::of(&self.newest).size;
         let has_shrunk = size < self.accepted.size;
@@ -76,20 +83,20 @@ impl KernelInode {
         }
     }
 
-    /// Record that this notification is about to be sent.
+    /// Record that the notifications of this update are about to be sent.
     pub fn note_update(&mut self, update: Update, caller: Caller) {
         if update.drop_from == Some(0) {
             self.pages.version = None;
         }
-        self.note_change(update.extend_to.unwrap_or(0), caller);
+        self.note_invalidation(update.extend_to.unwrap_or(0), caller);
     }
 
-    /// Record a write or a notification: the kernel is about to discard the replies in flight, and to raise its size to
-    /// at least `size`. With 0, the size stays.
-    pub fn note_change(&mut self, size: u64, caller: Caller) {
-        self.accepted.size = self.accepted.size.max(size);
-        self.size.lower_bound = self.size.lower_bound.max(size);
-        self.size.upper_bound = self.size.upper_bound.max(size);
+    /// Record that a notification, or the reply to a write, is about to update the copy. The kernel then discards the
+    /// replies in flight, and its size is at least `min_size`. So a `min_size` of 0 leaves the size as it is.
+    pub fn note_invalidation(&mut self, min_size: u64, caller: Caller) {
+        self.accepted.size = self.accepted.size.max(min_size);
+        self.size.lower_bound = self.size.lower_bound.max(min_size);
+        self.size.upper_bound = self.size.upper_bound.max(min_size);
         self.replies.invalidating.add(caller.tid, self.now, PROCESS_TIME);
         self.replies.all.add(caller.tid, self.now, LATE_TIME);
     }
@@ -111,7 +118,8 @@ impl KernelInode {
         self.size.resizes > 0 || self.replies.resizing.until(caller).is_some_and(|until| until > self.now)
     }
 
-    /// This thread gets the reply to a truncation, after which the kernel discards all others in flight.
+    /// Record that this thread gets the reply to a truncation. The reply is unconditional, so it sets the size in the
+    /// copy, and the kernel then discards all other replies in flight.
     pub fn note_truncation(&mut self, changed: &Attributes, tid: u32) {
         self.accept(changed);
         self.size.upper_bound = changed.size;
@@ -130,13 +138,13 @@ impl KernelInode {
         self.size.unconditional > self.newest.size && self.awaits_unconditional(caller)
     }
 
-    /// When other threads will have processed the replies after which the kernel changes its copy by itself.
-    pub fn changes_until(&self, caller: Caller) -> Option<Instant> {
+    /// Until when other threads may still update the copy, by processing their writes, notifications and unlinks.
+    pub fn others_update_until(&self, caller: Caller) -> Option<Instant> {
         self.replies.invalidating.until(caller).max(self.replies.unlinking.until(caller))
     }
 
-    /// The refresher is about to bring the kernel the newest attributes. Returns whether the pages must be dropped
-    /// first.
+    /// Record that the refresher is about to bring the kernel the newest attributes. Returns whether there are outdated
+    /// pages. They count as dropped from now on, so the mount must drop them before the refresh.
     pub fn begin_refresh(&mut self) -> bool {
         let new = DecisiveAttributes::of(&self.newest);
         self.size.refreshing = Some(self.newest);
@@ -146,17 +154,23 @@ impl KernelInode {
         outdated_pages.is_some()
     }
 
-    /// Record the end of a refresh. `is_taken`: the kernel has accepted the reply to the refresher.
-    pub fn end_refresh(&mut self, is_taken: bool, caller: Caller) {
-        let Some(replied) = self.size.refreshing.take().filter(|_| is_taken) else {
-            // The refresher may still process a reply, which would discard those of all other threads.
-            return self.note_change(0, Caller { tid: UNKNOWN_THREAD, ..caller });
+    /// Record the end of a refresh. `is_accepted`: the kernel has accepted a reply to the refresher.
+    pub fn end_refresh(&mut self, is_accepted: bool, caller: Caller) {
+        // A truncation during the refresh has cleared `refreshing`, so that counts as a failure too.
+        let refreshing = self.size.refreshing.take();
+        let Some(replied) = refreshing.filter(|_| is_accepted) else {
+            // The refresher may still process a reply, after which the kernel discards the replies to all other
+            // threads, including the caller.
+            return self.note_invalidation(0, Caller { tid: UNKNOWN_THREAD, ..caller });
         };
+
+        // The kernel now discards all earlier replies, so only an unconditional one can still bring a larger size.
         self.accept(&replied);
-        // The kernel now discards all earlier replies, except an unconditional one. `note_change` raises this bound.
-        self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { 0 };
-        self.note_change(replied.size, caller);
-        // Replies to writes must wait for the caller. That to an append would bring back the size at which it began.
+        self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { replied.size };
+        self.note_invalidation(replied.size, caller);
+
+        // Make the replies to writes wait until the caller has used the new size. The reply to an append would
+        // otherwise bring back the size at which that append began.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
     }
 
@@ -166,7 +180,8 @@ impl KernelInode {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
 
-        // The reply needs a notification only if it raises the size.
+        // The reply needs a notification only if it raises the size. Decide as for a seek, which needs only the size.
+        // If that asks for none, the cached page at the former end may still have to be dropped.
         let has_grown = new.size > self.size.lower_bound;
         let update = if has_grown { self.update_before_reply(caller, is_open, Purpose::SeekEnd) } else { None };
         let update = update.or(self.update_before_growth(new.size));
@@ -174,7 +189,9 @@ impl KernelInode {
             self.note_update(update, caller);
         }
 
-        self.note_change(new.size, caller);
+        // Record the effect of the reply itself. If the newest permissions differ from those that the request has
+        // found, somebody has changed them since.
+        self.note_invalidation(new.size, caller);
         self.has_new_permissions |= DecisiveAttributes::of(found).permissions != new.permissions;
         self.accept(&newest);
         self.size.unconditional = new.size;
@@ -199,8 +216,8 @@ impl KernelInode {
         DecisiveAttributes::of(&self.newest).size > self.size.lower_bound && self.awaits_unconditional(caller)
     }
 
-    /// Whether another thread may still process an unconditional reply. The wait has a limit, because further such
-    /// replies could prolong it without end.
+    /// Whether the caller must still wait for another thread to process an unconditional reply. The wait has a limit,
+    /// because a series of such replies could otherwise prolong it without end.
     pub(super) fn awaits_unconditional(&self, caller: Caller) -> bool {
         let Some(until) = self.replies.unconditional.until(caller) else { return false };
         let wait_limit = caller.arrived + 2 * LATE_TIME;

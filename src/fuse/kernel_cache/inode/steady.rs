@@ -1,25 +1,34 @@
 //! Lets the kernel cache attributes of which only the times keep changing.
 //!
-//! Attributes [settle](KernelInode::settle) only if they stay the same for a while. Those of a busy file or directory
-//! never do, because each write or new entry changes the times. But the kernel decides nothing by the times. So it may
-//! also cache *steady* attributes: it certainly has the newest mode, owner, link count and size.
+//! The kernel keeps a *copy* of each inode's attributes. The mount lets it use that copy without a request only if the
+//! copy is certainly current. Usually the attributes must first [settle](KernelInode::settle): they must stay the same
+//! for a while. Those of a busy file or directory never settle, because each write or new entry changes the times.
 //!
-//! A write, `chmod` or `chown` of this mount leaves the attributes steady, because the kernel applies it to its copy
-//! before the call returns.
+//! But the kernel decides nothing by the times. Only the mode, the owner, the link count and the size are *decisive*.
+//! So the kernel may also cache *steady* attributes: its copy certainly has the newest decisive ones. A write, `chmod`
+//! or `chown` of this mount leaves the attributes steady, because the kernel applies that change to its copy before the
+//! call returns.
 
 use super::known::{DecisiveAttributes, KernelInode, Permissions, Steadiness};
 use super::replies::Caller;
 use keelfs_fs::{AttributeChanges, Attributes, FileKind};
 
 impl KernelInode {
-    /// Whether the kernel may cache these attributes before they have settled, provided that the inode has no ACL. The
-    /// notification that drops them can then discard only replies that bring the kernel nothing decisive.
+    /// Whether the kernel may cache the `replied` attributes although they have not settled. The caller of this method
+    /// must also check that the inode has no ACL.
+    ///
+    /// When the mount later ends that caching, the kernel discards the replies that it has not processed yet. With
+    /// steady attributes that is harmless, because those replies bring nothing decisive.
     pub fn is_steady(&self, replied: &Attributes, caller: Caller) -> bool {
+        // An unprocessed reply that the kernel never discards, as to `chmod`, could still bring older attributes back.
         let kernel_is_current = self.caching.is_created
             && self.caching.steadiness == Steadiness::Steady
             && !self.awaits_unconditional(caller);
+        // No attribute shows whether a cached ACL is current. And the mount must see a request from each thread that
+        // reads the cached pages of a changing file.
         let has_acl_or_pages = self.may_have_acl() || self.uses_pages();
-        // The mount needs the next request for the attributes: it tells whether the kernel could move the directory.
+        // Only the next request for a moved directory's attributes tells the mount that the kernel has followed the
+        // move.
         let is_moving = replied.kind == FileKind::Directory && self.has_moved_lately();
         *replied == self.newest && kernel_is_current && !has_acl_or_pages && !is_moving
     }
@@ -39,9 +48,11 @@ impl KernelInode {
         self.caching.acl_reads > 0
     }
 
-    /// Record a write of this mount, to whose end the kernel itself raises its size. If that is the end of the file,
-    /// the kernel has caught up with the growth. If it lies beyond, the kernel's size is too large.
-    pub fn note_write_end(&mut self, end: u64) {
+    /// Adjust the steadiness to a write of this mount, after which the kernel itself raises its size to `end`.
+    ///
+    /// If `end` lies beyond the newest size, the kernel's size becomes too large. If `end` is the newest size, and the
+    /// kernel lacked only that size, the attributes are steady again.
+    pub fn adjust_steadiness_to_write(&mut self, end: u64) {
         let size = DecisiveAttributes::of(&self.newest).size;
         if end > size {
             self.lower_steadiness(Steadiness::Unsteady);
@@ -50,12 +61,13 @@ impl KernelInode {
         }
     }
 
-    /// As [`KernelInode::learn`], for a `chmod` or `chown` of this mount. The kernel accepts the reply before the call
-    /// returns. So the attributes stay steady, unless something other than the requested `changes` has changed too.
-    pub fn learn_from_setattr(&mut self, changed: &Attributes, changes: &AttributeChanges) {
+    /// Record the attributes after a `chmod` or `chown` of this mount. The kernel accepts the reply before the call
+    /// returns. So the steadiness stays as it was, unless something other than the requested `changes` has changed too.
+    pub fn note_own_setattr(&mut self, changed: &Attributes, changes: &AttributeChanges) {
         let old = self.newest;
-        let steadiness = self.caching.steadiness;
-        self.learn(changed);
+        let former_steadiness = self.caching.steadiness;
+        // This lowers the steadiness for any difference. That is undone below if the difference is the requested one.
+        self.note_attributes(changed);
 
         let permissions = Permissions {
             mode: changes.mode.unwrap_or(old.mode),
@@ -64,20 +76,21 @@ impl KernelInode {
         };
         let expected = DecisiveAttributes { permissions, ..DecisiveAttributes::of(&old) };
         if DecisiveAttributes::of(&self.newest) == expected {
-            self.caching.steadiness = steadiness;
+            self.caching.steadiness = former_steadiness;
         }
     }
 
-    /// Record that the kernel may keep the `old` attributes instead of the `new` ones.
+    /// Lower the steadiness if the kernel may keep the `old` attributes, and they differ from the `new` ones.
     pub(super) fn note_difference(&mut self, old: DecisiveAttributes, new: DecisiveAttributes) {
         if old == new {
             return;
         }
-        let has_only_grown = DecisiveAttributes { size: old.size.max(new.size), ..old } == new;
+        let has_only_grown = new.size > old.size && new.permissions == old.permissions && new.nlink == old.nlink;
         let was_unsteady = self.caching.steadiness == Steadiness::Unsteady;
         self.lower_steadiness(if has_only_grown && !was_unsteady { Steadiness::Grown } else { Steadiness::Unsteady });
     }
 
+    /// Set the steadiness, and restart the wait after which the attributes count as steady again.
     pub(super) fn lower_steadiness(&mut self, steadiness: Steadiness) {
         self.caching.steadiness = steadiness;
         self.caching.steady_sent = None;

@@ -1,9 +1,13 @@
-//! Waits for the end of names that the kernel has cached.
+//! Tracks the names that the kernel has cached, and waits until they have expired.
 //!
-//! A [grant](super::grants) records that a reply has let the kernel cache a name. The cache time begins only when the
+//! The mount cannot safely make the kernel drop a cached name. So when another client changes such a name, the mount
+//! confirms the change only after the name has expired. Meanwhile the name is *in doubt*, and the mount delays the
+//! threads that resolve a path through it.
+//!
+//! A [*grant*](super::grants) records that a reply has let the kernel cache a name. The cache time begins only when the
 //! thread processes that reply, which the kernel does not report. So this file looks for a proof: the thread sends its
-//! next request, or [`/proc` shows its progress](crate::callers::threads). From then on, the grant expires by the
-//! kernel's clock.
+//! next request, or [`/proc` shows](crate::callers::threads) that it has slept or run in user mode since. From then on,
+//! the grant expires by the kernel's clock.
 
 use super::grants::{CachedName, GrantId, NameGrants, Requester};
 use super::policy::Policy;
@@ -25,7 +29,8 @@ const NAME_TIME_MAX: Duration = Duration::from_millis(40);
 /// How often the mount looks for threads that have processed their reply without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
-/// A shorter wait costs about as much as the change itself, and does not count for the [`Policy`].
+/// The [`Policy`] stops caching names if changes wait for them too often. It is not told of waits shorter than this,
+/// which cost about as much as the change itself.
 const SHORT_WAIT_TIME: Duration = Duration::from_millis(10);
 
 /// The names that the kernel of one mount may have cached.
@@ -45,8 +50,8 @@ struct NamesState {
     is_sweeping: bool,
 }
 
-/// A guard that records, when it is dropped, that the caller's reply was sent. A panic sends a reply too, and a grant
-/// must still expire then.
+/// A guard that records, when it is dropped, that the caller's reply was sent. It is a guard because a request that
+/// panics gets a reply too, and its grant could never expire without that record.
 pub struct Sending {
     names: Arc<CachedNames>,
     caller: Caller,
@@ -59,15 +64,18 @@ impl Drop for Sending {
 }
 
 impl CachedNames {
-    /// `None`: this process cannot observe its callers, or the kernel's ticks are too long.
+    /// `None`: no names can be cached, because `/proc` does not show the callers, or the ticks of the kernel's clock
+    /// are too long.
     pub fn new() -> Option<Arc<CachedNames>> {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
-        // The kernel counts a name's time in ticks. A name is still valid during the tick in which its time ends
-        // (`fuse_dentry_revalidate`), and the mount may notice the end a tick later.
+        // A change waits for `STALLED_THREAD_TIME` at most, and the name should expire within that time. The kernel
+        // counts in ticks: a name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`). The
+        // mount may notice the end another tick and one poll later.
         let longest = NAME_TIME_MAX.min(STALLED_THREAD_TIME.checked_sub(2 * tick + POLL_PAUSE)?);
         let ticks = longest.as_nanos().checked_div(tick.as_nanos())? as u32;
-        // Half a tick less, because the kernel rounds up to whole ticks.
+        // The time in replies is half a tick less, because the kernel rounds up to whole ticks.
         let time = (tick * ticks).checked_sub(tick / 2)?;
+        // The kernel really uses a name for this long, including the tick in which its time ends.
         let lifetime = tick * (ticks + 1);
 
         let state = NamesState { grants: NameGrants::new(lifetime), ..NamesState::default() };
@@ -83,7 +91,8 @@ impl CachedNames {
         MutexGuard::map(self.state.lock(), |state| &mut state.policy)
     }
 
-    /// Record that this caller is about to get a name that the kernel may cache. `None`: the kernel may not.
+    /// Record that this caller is about to get a name that the kernel may cache. `None`: the kernel may not cache the
+    /// name, because `/proc` does not show the caller, or there are too many grants.
     pub fn grant(self: &Arc<Self>, name: CachedName, caller: Caller) -> Option<GrantId> {
         let requester = requester(caller)?;
         let mut state = self.lock_and_expire();
@@ -94,7 +103,8 @@ impl CachedNames {
         state.grants.add(name, requester)
     }
 
-    /// End these grants when the caller has processed its reply. If the mount cannot see the caller, they only expire.
+    /// End these grants when the caller has processed the reply to its change of their names. If `/proc` does not show
+    /// the caller, the grants last until they expire.
     pub fn end_with_reply(&self, ids: Vec<GrantId>, caller: Caller) {
         if let Some(requester) = requester(caller) {
             self.grants().end_with_reply(ids, requester);
@@ -110,23 +120,25 @@ impl CachedNames {
         Sending { names: self.clone(), caller }
     }
 
-    /// These objects are about to change, so the names among them are in doubt. `None`: any object may change, and the
-    /// lease may have ended.
-    pub fn touch(&self, objects: Option<&[Object]>) {
+    /// These inodes and names are about to change, so put the cached names among them in doubt. `None`: anything may
+    /// change, so all names are in doubt.
+    pub fn doubt(&self, objects: Option<&[Object]>) {
         let mut grants = self.grants();
         let ids = grants_of_names(&grants, objects);
         grants.doubt(&ids);
     }
 
-    /// Another client changes these objects. Its change must [wait](CachedNames::wait_for_touched) for the cached names
-    /// among them.
+    /// Record that another client changes these inodes and names, or anything if `objects` is `None`.
+    /// [`CachedNames::wait_for_touched`] will then wait for the cached names among them.
     ///
-    /// The cached name of a changing inode is in doubt too: without a lookup, nothing would bring the kernel a new
-    /// owner or ACL. Returns the directories with such names, whose cached attributes must be dropped.
-    pub fn touch_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
+    /// The cached name of a changing inode is put in doubt too, because only a new lookup would bring the kernel the
+    /// inode's new owner or ACL. Returns the parents of such names. The kernel must drop their cached attributes, so
+    /// that it asks the mount before it uses the names.
+    pub fn note_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
         *awaited = grants_of_names(grants, objects);
         let Some(objects) = objects else { return Vec::new() };
+        // The change must wait for these names, so stop caching names in their directories.
         for id in awaited {
             policy.note_contention(id.parent, Instant::now());
         }
@@ -142,14 +154,15 @@ impl CachedNames {
         doubted.iter().map(|id| Object::Inode(id.parent)).collect()
     }
 
-    /// Wait until the names that another client changes have expired, unless a thread stalls.
+    /// Wait until the names that another client changes have expired, for [`STALLED_THREAD_TIME`] at most.
     pub async fn wait_for_touched(self: Arc<Self>) {
         let ids = std::mem::take(&mut self.state.lock().awaited);
-        // After a timeout, the paths through these names wait instead.
+        // If a thread is too slow to process its reply, the change goes ahead. That is safe: the name stays in doubt,
+        // so the threads that resolve a path through it wait instead.
         let _ = timeout(STALLED_THREAD_TIME, self.wait_until_ended(ids)).await;
     }
 
-    /// Wait until the kernel caches no name in this directory. It then gets no new ones there for some time.
+    /// Stop caching names in this directory for some time, and wait until its cached names have expired.
     pub async fn vacate(&self, directory: Ino) {
         self.policy().note_contention(directory, Instant::now());
         let ids = self.grants().in_directory(directory);
@@ -169,9 +182,11 @@ impl CachedNames {
     /// Wait until none of these grants `is_awaited` any more. Meanwhile, look for the progress of their threads.
     async fn wait_while(&self, mut ids: Vec<GrantId>, is_awaited: fn(&NameGrants, GrantId) -> bool) {
         let begun = Instant::now();
-        // For each request, the state of its thread when this wait first looked. `None`: the thread slept.
+        // For each request, the counters of its thread when this wait first looked. `None`: the thread was asleep then.
         let mut first_seen = HashMap::new();
         while !ids.is_empty() {
+            // A thread has processed its reply if it has made progress since this wait first saw it, or since its
+            // request. The cache time of its name then begins.
             let unprocessed = self.grants().unprocessed(|id| ids.contains(id));
             for requester in unprocessed {
                 let Requester { thread, arrived } = requester;
@@ -192,8 +207,9 @@ impl CachedNames {
         }
     }
 
-    /// Look regularly for threads that have processed their reply, until no grant is left. Otherwise the cache time
-    /// would not begin for a thread that sends no further request, and a change much later would wait for its name.
+    /// Look regularly for threads that have processed their reply, until no grant is left. Without this task, the grant
+    /// of a thread that sends no further request would never get its expiry. A change much later would then wait for a
+    /// name that the kernel has long dropped.
     async fn sweep(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -220,7 +236,7 @@ impl CachedNames {
     }
 }
 
-/// The grants of the names among these objects. `None`: all.
+/// The grants of the names among these objects, or all grants if `objects` is `None`.
 fn grants_of_names(grants: &NameGrants, objects: Option<&[Object]>) -> Vec<GrantId> {
     let of_object = |object: &Object| match object {
         Object::Name(parent, name) => grants.of_name(*parent, name),

@@ -5,7 +5,8 @@
 //! 1. It is added before the reply is sent. It has no expiry yet, because the kernel counts the cache time from when
 //!    the thread processes the reply.
 //! 2. The mount learns that the thread has processed the reply, usually by its next request. The grant gets its expiry.
-//! 3. The grant expires. It ends earlier if this mount removes or renames the name, and the kernel has processed that.
+//! 3. The grant expires. It ends earlier if this mount removes or renames the name. The kernel then updates its cache
+//!    itself, when the thread processes the reply to that change.
 //!
 //! Nothing here reads a clock, so a model can drive it. Times are durations on the kernel's monotonic clock.
 
@@ -16,29 +17,34 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// More than a mount can answer in the lifetime of a name.
+/// The limit of grants. A mount cannot answer so many lookups within the cache time of a name.
 const GRANTS_MAX: usize = 10_000;
 
 /// What a reply has let the kernel cache.
 #[derive(Clone)]
 pub struct CachedName {
+    /// The parent directory and the name.
     pub at: Location,
-    /// `None`: the name does not exist.
+    /// The inode at the name. `None`: the kernel caches that the name does not exist.
     pub found: Option<Ino>,
 }
 
-/// Identifies a grant. In the order of the fields, the grants of one directory are adjacent, as are those of one name.
+/// Identifies a grant. Ids are ordered by their fields, so the grants of one directory form one range, as do those of
+/// one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GrantId {
     pub parent: Ino,
     name_hash: u64,
+    /// Tells the grants of one name apart. Each lookup gets a grant of its own.
     number: u64,
 }
 
-/// A request, and the progress of its thread while it waited for the reply.
+/// The thread that waits for a reply.
 #[derive(Clone, Copy)]
 pub struct Requester {
+    /// How much the thread had run while it waited. Later progress can prove that it has processed the reply.
     pub thread: Progress,
+    /// When the request arrived. This tells the requests of one thread apart.
     pub arrived: Instant,
 }
 
@@ -51,7 +57,8 @@ struct Grant {
 /// A reply that its thread may not have processed yet.
 struct Reply {
     requester: Requester,
-    /// Until the reply is sent, the thread sleeps. That sleep does not prove that it has processed the reply.
+    /// The mount takes a sleep of the thread as proof that it has processed the reply. But the thread also sleeps while
+    /// it waits for the reply, so the proof counts only once this is set.
     is_sent: bool,
     effect: Effect,
 }
@@ -74,7 +81,7 @@ pub struct NameGrants {
     by_expiry: BTreeSet<(Duration, GrantId)>,
     /// The grants that are in doubt: the name or its inode may have changed.
     doubted: BTreeSet<GrantId>,
-    /// The unprocessed reply of each thread.
+    /// By thread id: the last reply to that thread, while it may be unprocessed.
     replies: HashMap<u32, Reply>,
     last_number: u64,
     /// The longest time for which the kernel uses a name after the reply was processed.
@@ -100,7 +107,7 @@ impl NameGrants {
         NameGrants { lifetime, ..NameGrants::default() }
     }
 
-    /// The reply to this request will let the kernel cache the name. `None`: there are too many grants.
+    /// Add a grant: the reply to this request will let the kernel cache the name. `None`: there are too many grants.
     pub fn add(&mut self, name: CachedName, requester: Requester) -> Option<GrantId> {
         if self.grants.len() >= GRANTS_MAX {
             return None;
@@ -110,8 +117,10 @@ impl NameGrants {
         Some(id)
     }
 
-    /// Add a grant for the target of a rename, to which the kernel gives the remaining time of the old name. `None`:
-    /// the old grant has ended, has no expiry yet, or is for a name that does not exist.
+    /// Add a grant for the new name `to` of a rename, with the expiry of the old name's grant `id`. The kernel keeps
+    /// the remaining cache time when it renames a name.
+    ///
+    /// `None`: the old grant has ended, has no expiry yet, or is for a name that does not exist.
     pub fn copy(&mut self, id: GrantId, to: &Location) -> Option<GrantId> {
         let grant = self.grants.get(&id)?;
         let expires = grant.expires?;
@@ -136,14 +145,15 @@ impl NameGrants {
         self.doubted.extend(ids);
     }
 
-    /// Record that the reply was sent to the request of this thread that `arrived` then.
+    /// Record that the reply to a request was sent. `tid` and `arrived` identify the request.
     pub fn note_sent(&mut self, tid: u32, arrived: Instant) {
         if let Some(reply) = self.replies.get_mut(&tid).filter(|reply| reply.requester.arrived == arrived) {
             reply.is_sent = true;
         }
     }
 
-    /// Record that the reply to this request was processed, unless its thread has sent a later request meanwhile.
+    /// Record that the reply to this request was processed. If its thread has sent a later request meanwhile, that has
+    /// already been recorded, and nothing happens.
     pub fn note_processed(&mut self, requester: Requester, now: Duration) {
         let Requester { thread, arrived } = requester;
         if self.replies.get(&thread.tid).is_some_and(|reply| reply.requester.arrived == arrived) {
@@ -151,7 +161,8 @@ impl NameGrants {
         }
     }
 
-    /// A thread that sends a request has processed its last reply, even if the sender has not recorded it as sent yet.
+    /// Record a new request of this thread. It proves that the thread has processed its last reply, even if
+    /// [`NameGrants::note_sent`] has not been called yet. So the effect of that reply is applied now.
     pub fn note_request(&mut self, tid: u32, now: Duration) {
         match self.replies.remove(&tid).map(|reply| reply.effect) {
             Some(Effect::Caches(id)) => self.set_expiry(id, now + self.lifetime),
@@ -194,13 +205,14 @@ impl NameGrants {
     }
 }
 
-/// Which grants there are.
+/// Queries.
 impl NameGrants {
     /// `None`: the grant has ended.
     pub fn get(&self, id: GrantId) -> Option<&CachedName> {
         self.grants.get(&id).map(|grant| &grant.name)
     }
 
+    /// Whether the grant's reply may be unprocessed, so that its cache time has not begun.
     pub fn is_unprocessed(&self, id: GrantId) -> bool {
         self.grants.get(&id).is_some_and(|grant| grant.expires.is_none())
     }
@@ -230,14 +242,15 @@ impl NameGrants {
         self.by_inode.range((ino, GrantId::MIN)..=(ino, GrantId::MAX)).map(|(_, id)| *id).collect()
     }
 
-    /// The grants of this inode under other names.
+    /// The grants of this inode under other names than `at`.
     pub fn elsewhere(&self, ino: Ino, at: &Location) -> Vec<GrantId> {
         let mut ids = self.of_inode(ino);
         ids.retain(|id| self.get(*id).is_some_and(|name| name.at != *at));
         ids
     }
 
-    /// The requests whose reply about a wanted grant was sent, but may not have been processed.
+    /// The threads whose reply was sent, but may be unprocessed. Only replies that begin or end a grant count for which
+    /// `is_wanted` holds.
     pub fn unprocessed(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
         let is_about_wanted = |reply: &&Reply| match &reply.effect {
             Effect::Caches(id) => is_wanted(id),

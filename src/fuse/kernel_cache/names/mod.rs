@@ -1,16 +1,18 @@
-//! Lets the kernel cache the names that programs use again and again, for 40 ms. That saves most requests of a path.
+//! Lets the kernel cache the names that programs use again and again, for 40 ms. Otherwise each component of a path
+//! costs one request.
 //!
 //! The mount cannot safely make the kernel drop a name, so a cached name can only expire. For example, the kernel has
 //! cached `etc/app.conf`, and another mount renames a new file to that name. This mount hears of the rename, waits
 //! until the name has expired, and only then confirms the change to its node. The rename completes after that.
 //!
-//! That wait is not enough. The 40 ms count from when the thread processes the reply to its lookup, and a stalled
-//! thread can outlast any lease. So correctness depends on a second wait:
+//! That wait is not enough. The 40 ms count from when the thread processes the reply to its lookup. A thread that gets
+//! no processor time may do so only after the mount's lease has ended and the rename has completed, and would then make
+//! the old name valid. So correctness depends on a second wait:
 //!
-//! 1. A cached name is *in doubt* once a change of it has been announced.
+//! 1. A cached name is *in doubt* once the mount has heard of a change that touches it.
 //! 2. Before the kernel uses a name, it checks the permission to search the parent. While a name is in doubt, the
-//!    kernel may not cache the parent's attributes, and so must ask for them.
-//! 3. The reply waits until each name in doubt has proved right, or has expired.
+//!    kernel may not cache the parent's attributes, and so must ask the mount for them.
+//! 3. The mount delays that reply until a new lookup has confirmed each name in doubt, or the name has expired.
 //!
 //! [`paths`](crate::operations::paths) applies the rules to requests, and docs/kernel.md lists them.
 

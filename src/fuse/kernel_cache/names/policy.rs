@@ -1,4 +1,8 @@
-//! Which names are worth caching. A cached name saves requests, but delays the client that changes it.
+//! Which names the kernel should cache.
+//!
+//! A cached name saves lookups. But the mount cannot make the kernel drop the name, so another client that changes it
+//! must wait until it has expired, for up to 50 ms. So the kernel gets to cache only names that are in repeated use,
+//! and that other clients are unlikely to change.
 
 use super::grants::CachedName;
 use crate::kernel_cache::expiring::Expiring;
@@ -8,22 +12,24 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A name is cached at its second lookup within this time.
 const REUSE_TIME: Duration = Duration::from_secs(1);
-/// No other client may have changed the directory or the inode for this time.
+/// A name is cached only if no other client has changed its directory or its inode within this time.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 /// After a change had to wait for a name, no name in that directory is cached for this time.
 const CONTENDED_TIME: Duration = Duration::from_secs(60);
-/// If two waits fall within this time, no name at all is cached for this time. So waits take at most 2 % of the time.
+/// If changes had to wait twice within this time, no name at all is cached for the same time. So changes spend at most
+/// 2 % of the time waiting: twice 50 ms in 5 s.
 const PAUSE_TIME: Duration = Duration::from_secs(5);
 
 /// Remembers recent lookups and changes, to cache only names that are in use and that no other client changes.
 #[derive(Default)]
 pub struct Policy {
-    /// The hashes of recent lookups.
+    /// The names that were looked up within [`REUSE_TIME`], each as a hash of the parent and the name.
     looked_up: Expiring<u64, ()>,
     /// The inodes that other clients have changed within [`QUIET_TIME`].
     changed_by_others: Expiring<Ino, ()>,
     /// The directories in which a change has had to wait for a name.
     contended: Expiring<Ino, ()>,
+    /// When the last wait for a name ended.
     last_wait_end: Option<Instant>,
     /// Until this time, no name at all is cached.
     paused_until: Option<Instant>,
@@ -46,6 +52,7 @@ impl Policy {
         are_both_quiet && !is_paused && !self.is_contended(at.parent, now)
     }
 
+    /// Whether a change in this directory has had to wait for a name within [`CONTENDED_TIME`].
     pub fn is_contended(&self, directory: Ino, now: Instant) -> bool {
         self.contended.get_at(&directory, now).is_some()
     }

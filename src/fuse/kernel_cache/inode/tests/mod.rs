@@ -1,9 +1,10 @@
-//! A model of the kernel (docs/kernel.md) drives the real [`KernelInode`](super::KernelInode). A search tries all orders
-//! of its steps, and looks for a call that uses an old value.
+//! A model of the kernel (docs/kernel.md) drives the real [`KernelInode`](super::KernelInode). A search tries all
+//! orders of its steps, and looks for a call that uses an old value.
 //!
 //! The inode has one *value* that only grows: its size, the bytes that were cut off, or the number of changes of its
-//! owner, its ACL or its times. Two threads use the inode. With all rules, the search finds nothing. Without any one rule, it finds a wrong
-//! result, and prints the steps that lead there. Whoever changes a rule should try the change here first.
+//! owner, its ACL or its times. Two threads use the inode. With all rules, the search finds nothing. Without any one
+//! rule, it finds a wrong result, and prints the steps that lead there. Whoever changes a rule should try the change
+//! here first.
 //!
 //! | module | contents |
 //! |---|---|

@@ -327,7 +327,7 @@ impl World {
 
     fn learn(&mut self) -> Attributes {
         let found = attributes(self.setting.call, self.cluster.value);
-        self.inode.learn(&found);
+        self.inode.note_attributes(&found);
         found
     }
 
@@ -348,12 +348,12 @@ impl World {
     /// As `Call::after_truncation`, or as `Call::after_change` for an allocation.
     fn reply_to_resize(&mut self, size: u8) {
         let changed = attributes(self.setting.call, size);
-        self.inode.learn(&changed);
+        self.inode.note_attributes(&changed);
         if self.setting.resize == Some(Resize::Truncate) {
             self.inode.note_truncation(&changed, WRITER_TID);
         } else {
-            self.inode.note_write_end(changed.size);
-            self.inode.note_change(changed.size, self.new_caller(WRITER_TID));
+            self.inode.adjust_steadiness_to_write(changed.size);
+            self.inode.note_invalidation(changed.size, self.new_caller(WRITER_TID));
         }
         if self.has(Rule::ExtendDuringResize) {
             self.inode.end_resize(WRITER_TID);
@@ -367,13 +367,13 @@ impl World {
         self.cluster.value += 1;
         let written = attributes(self.setting.call, self.cluster.value);
         if self.setting.call == Call::AccessByHandle {
-            self.inode.learn_from_setattr(&written, &AttributeChanges { uid: Some(written.uid), ..Default::default() });
+            self.inode.note_own_setattr(&written, &AttributeChanges { uid: Some(written.uid), ..Default::default() });
             return self.reply_to_setattr();
         }
         let end = if self.setting.call == Call::SeekEnd { self.kernel.copy + 1 } else { 0 };
-        self.inode.learn(&written);
-        self.inode.note_write_end(end.into());
-        self.inode.note_change(end.into(), self.new_caller(WRITER_TID));
+        self.inode.note_attributes(&written);
+        self.inode.adjust_steadiness_to_write(end.into());
+        self.inode.note_invalidation(end.into(), self.new_caller(WRITER_TID));
         self.kernel.write_reply = Some(end);
         Ok(())
     }
@@ -448,7 +448,7 @@ impl World {
         self.arrivals[thread] = None;
     }
 
-    /// As `Call::notify`.
+    /// As `Call::send_update`.
     fn notify(&mut self, update: Option<Update>) -> Result<(), MustWait> {
         let Some(update) = update else { return Ok(()) };
         if update.drop_from.is_some() && self.has(Rule::DropPagesFirst) {
@@ -476,7 +476,7 @@ impl World {
             self.wait_until(self.inode.replies.protected.until(caller))?;
         }
         self.learn();
-        self.inode.note_change(0, caller);
+        self.inode.note_invalidation(0, caller);
         self.kernel.write_reply = Some(0);
         Ok(())
     }
@@ -494,7 +494,7 @@ impl World {
     fn begin_refresh(&mut self, thread: usize) -> Result<(), MustWait> {
         let caller = self.caller(thread);
         self.wait_until(self.inode.replies.protected.until(caller))?;
-        self.wait_until(self.inode.changes_until(caller))?;
+        self.wait_until(self.inode.others_update_until(caller))?;
         self.inode.begin_refresh();
         self.kernel.refresh = Some(Refresh { thread, value: self.cluster.value, is_overtaken: false });
         Ok(())
