@@ -1,9 +1,10 @@
-//! The error numbers of refusals and failures.
+//! The error number that a program gets for a *refusal*, which is an error of the state machine, or for another failure
+//! of a call to the cluster.
 //!
 //! Decision: a deleted inode is `ESTALE`, not `ENOENT`. The kernel sends separate requests to look up a name and to
-//! open the inode. If another node replaces the file in between, `ESTALE` makes the kernel resolve the path again, so a
-//! file that is replaced atomically is never reported as missing. If the name was deleted, the second lookup returns
-//! `ENOENT`.
+//! open the inode. If another machine replaces the file in between, `ESTALE` makes the kernel resolve the path again,
+//! so a file that is replaced atomically is never reported as missing. If the name was deleted, the second lookup
+//! returns `ENOENT`.
 //!
 //! The matches have no wildcard, so a new refusal does not compile until it has a number.
 
@@ -11,8 +12,8 @@ use fuser::Errno;
 use keelfs_fs::{BadName, Refusal};
 use keelfs_proxy::Failure;
 
-/// The error of a change whose time has run out before the cluster got it. Unlike `ETIMEDOUT`, it tells the program
-/// that the change has no effect.
+/// The error of a change whose time has run out before the cluster got it. This number tells the program that the
+/// change has certainly had no effect, whereas `ETIMEDOUT` leaves that open.
 pub const NOT_APPLIED: Errno = Errno::EROFS;
 
 pub fn of_refusal(refusal: &Refusal) -> Errno {
@@ -39,7 +40,8 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
         Refusal::LockConflict => Errno::EAGAIN,
         Refusal::Deadlock => Errno::EDEADLK,
         Refusal::TooManyLocks => Errno::ENOLCK,
-        // Returned if the name kept changing until the deadline. EBUSY would look like a version mismatch.
+        // The mount retries this refusal, so a program gets it only if the name kept changing until the deadline. Not
+        // EBUSY, which would look like a version mismatch.
         Refusal::Raced => Errno::ETIMEDOUT,
         Refusal::SessionEnded | Refusal::SessionEndedBefore => Errno::EIO,
         Refusal::GivenUp | Refusal::Delegated(_) => Errno::ETIMEDOUT,
@@ -61,10 +63,12 @@ pub enum CallKind {
 pub fn of_failure(failure: &Failure, kind: CallKind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
+        // With each of these failures, the cluster has certainly not executed the call.
         Failure::NoMajority | Failure::Borrowed | Failure::Backlog => match kind {
             CallKind::Change => NOT_APPLIED,
             CallKind::Query => Errno::ETIMEDOUT,
         },
+        // The cluster may or may not have executed the call.
         Failure::Unknown => Errno::ETIMEDOUT,
         Failure::Damaged(_) => Errno::EIO,
         Failure::Stopped(_) => Errno::EIO,

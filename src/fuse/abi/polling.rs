@@ -1,79 +1,89 @@
 //! Polls the FUSE device, to save the wake-up of a thread for each request.
 //!
-//! Several threads read requests from the device, and sleep while there is none. For a request that the mount answers
-//! from memory, the wake-up takes half of the time. So while one program sends such requests without a pause, one
-//! thread polls for the next request. The other threads stay idle, away from the device, because the kernel would wake
-//! them.
+//! Several *reader* threads of the mount read requests from the device, and sleep while there is none. If the mount
+//! answers a request from memory, waking the reader takes half of the request's time.
 //!
-//! Polling ends when a second program appears. It also pauses when it does not pay, as on busy processors: each poll
-//! that finds a request earns a credit, and each poll in vain costs its duration.
+//! So the mount looks for a *streak*: requests in a row from one calling thread, each answered from memory. During a
+//! long streak, one reader polls for the next request instead of sleeping. The other readers stay *idle*: they wait on
+//! a condition variable, because the kernel would wake a reader that waits at the device. The streak ends with a
+//! request of another caller, or with a request that cannot be answered at once.
+//!
+//! Polling does not always pay, for example on busy processors. So the mount keeps a *credit* of time: each poll that
+//! finds a request adds to the credit, and each poll in vain subtracts its duration. When the credit is used up,
+//! polling pauses.
 
 use crate::callers::UNKNOWN_THREAD;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// So many requests in a row of one program, each answered from memory, begin the polling.
-const STREAK: u32 = 32;
-/// How long a thread polls for one request.
+/// Polling begins when a streak has this many requests.
+const STREAK_MIN: u32 = 32;
+/// How long a reader polls for one request.
 const POLL_TIME: Duration = Duration::from_micros(60);
-/// The idle threads return to the device if no request has ended for so long, because the polling one may be blocked.
+/// If the streak does not grow for this time, the polling reader may be blocked, so idle readers return to the device.
 const IDLE_TIME: Duration = Duration::from_millis(4);
-/// What a poll saves if it finds a request, and the most that counts of earlier savings.
+/// The credit for a poll that finds a request: the time of the wake-up that the poll has saved.
 const SAVED: Duration = Duration::from_micros(15);
+/// The credit grows no further than this.
 const CREDIT_MAX: Duration = Duration::from_millis(4);
-/// A loss beyond the credit pauses the polling for so many times its length, so polling costs 2 % at most.
+/// If a poll wastes more time than the credit covers, polling pauses for this many times the excess. So polling costs
+/// 2 % at most.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Decides for the readers of one mount which of them polls, and when.
 pub struct Polling {
     device: OwnedFd,
-    /// The number of threads that read requests.
-    threads: usize,
+    /// The number of readers.
+    readers: usize,
     state: Mutex<PollingState>,
-    /// Wakes the idle threads.
-    ended: Condvar,
+    /// Wakes the idle readers.
+    streak_ended: Condvar,
 }
 
 #[derive(Default)]
 struct PollingState {
-    /// The thread that has sent the latest requests.
+    /// The id of the calling thread whose requests form the streak.
     caller: u32,
-    /// How many of its requests in a row were answered from memory.
+    /// The number of requests in the streak.
     streak: u32,
-    idle_threads: usize,
-    /// The time that polling has saved so far.
+    idle_readers: usize,
+    /// The time that polling has saved, minus the time that it has wasted.
     credit: Duration,
     paused_until: Option<Instant>,
 }
 
 impl Polling {
-    pub fn new(device: OwnedFd, threads: usize) -> Polling {
-        Polling { device, threads, state: Mutex::default(), ended: Condvar::new() }
+    pub fn new(device: OwnedFd, readers: usize) -> Polling {
+        Polling { device, readers, state: Mutex::default(), streak_ended: Condvar::new() }
     }
 
-    /// Call this before a thread reads the device again. The call may poll, or keep the thread idle.
+    /// A reader calls this after it has handled a request, and before it reads the device again. The call may poll, or
+    /// keep the reader idle.
     ///
-    /// `caller`: [`UNKNOWN_THREAD`] if the kernel has sent the request by itself. `is_answered`: the reply is sent.
+    /// `caller` is the thread that has sent the request. It is [`UNKNOWN_THREAD`] if the kernel has sent the request by
+    /// itself, and such a request continues any streak. `is_answered` says whether the reply is already sent.
     pub fn after_request(&self, caller: u32, is_answered: bool) {
         let mut state = self.state.lock();
         if !is_answered {
-            return self.end(&mut state);
+            return self.end_streak(&mut state);
         }
         if caller != UNKNOWN_THREAD && caller != state.caller {
             state.caller = caller;
-            return self.end(&mut state);
+            return self.end_streak(&mut state);
         }
 
         state.streak = state.streak.wrapping_add(1);
-        if state.streak < STREAK || state.paused_until.is_some_and(|until| Instant::now() < until) {
+        if state.streak < STREAK_MIN || state.paused_until.is_some_and(|until| Instant::now() < until) {
             return;
         }
 
-        // All threads but the last become idle. The last one polls.
-        if state.idle_threads + 1 < self.threads {
+        // The readers get here one after the other. Each becomes idle, except the last one, which polls.
+        if state.idle_readers + 1 < self.readers {
             self.stay_idle(&mut state);
-            return self.end(&mut state);
+            // If the streak has only stopped growing, end it now, so that the other idle readers return too.
+            return self.end_streak(&mut state);
         }
         drop(state);
         self.poll();
@@ -81,40 +91,42 @@ impl Polling {
 
     /// Wait until the streak has ended, or has not grown for [`IDLE_TIME`].
     fn stay_idle(&self, state: &mut MutexGuard<'_, PollingState>) {
-        state.idle_threads += 1;
+        state.idle_readers += 1;
         let mut last_streak = 0;
-        while state.streak >= STREAK && state.streak != last_streak {
+        while state.streak >= STREAK_MIN && state.streak != last_streak {
             last_streak = state.streak;
-            self.ended.wait_for(state, IDLE_TIME);
+            self.streak_ended.wait_for(state, IDLE_TIME);
         }
-        state.idle_threads -= 1;
+        state.idle_readers -= 1;
     }
 
-    /// Poll until the device has a request, for [`POLL_TIME`] at most, and account for the time.
+    /// Poll until the device has a request, for [`POLL_TIME`] at most. Then update the credit.
     fn poll(&self) {
         let begun = Instant::now();
         let mut device = libc::pollfd { fd: self.device.as_raw_fd(), events: libc::POLLIN, revents: 0 };
         // SAFETY: the pointer is valid for one element.
         while unsafe { libc::poll(&mut device, 1, 0) } == 0 && begun.elapsed() < POLL_TIME {
-            // The program may wait for this processor.
+            // The caller may need this very processor to send its next request.
             std::thread::yield_now();
         }
 
         let took = begun.elapsed();
         let mut state = self.state.lock();
-        if took < POLL_TIME {
+        let was_successful = took < POLL_TIME;
+        if was_successful {
             state.credit = CREDIT_MAX.min(state.credit + SAVED);
         } else if let Some(left) = state.credit.checked_sub(took) {
             state.credit = left;
         } else {
-            let loss = took - std::mem::take(&mut state.credit);
-            state.paused_until = Some(Instant::now() + PAUSE_MAX.min(loss * PAUSE_FACTOR));
-            self.end(&mut state);
+            let excess = took - state.credit;
+            state.credit = Duration::ZERO;
+            state.paused_until = Some(Instant::now() + PAUSE_MAX.min(excess * PAUSE_FACTOR));
+            self.end_streak(&mut state);
         }
     }
 
-    fn end(&self, state: &mut PollingState) {
+    fn end_streak(&self, state: &mut PollingState) {
         state.streak = 0;
-        self.ended.notify_all();
+        self.streak_ended.notify_all();
     }
 }

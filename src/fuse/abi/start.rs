@@ -1,7 +1,8 @@
-//! A task begins on the thread that has read its request from the kernel.
+//! Begins the task of a request on the thread that has read the request from the kernel.
 //!
-//! Most answers come from memory, and need no other thread. A task that waits moves to the runtime only when it is
-//! woken, usually by the runtime's own thread, which has read the response of a node.
+//! Spawning the task on the tokio runtime would wake another thread. But most answers come from memory, so most tasks
+//! end in their first poll, and the reading thread makes that poll itself. A task that must wait is spawned only when
+//! it is woken. The waker is then usually the runtime's own thread, which has just read the response of a node.
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -20,6 +21,7 @@ enum TaskState {
     FirstPoll,
     /// The first poll has returned, and the task waits for its wake-up.
     Pending(BoxFuture<'static, ()>),
+    /// The waker was called. If the task was pending then, the runtime has it now.
     Woken,
 }
 
@@ -42,7 +44,8 @@ pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     }
 
     let before = std::mem::replace(&mut *task_waker.state.lock(), TaskState::Pending(task));
-    // A wake-up during the first poll has found no task to spawn, so repeat it.
+    // If the waker was called during the first poll, the task was not stored yet, and so was not spawned. Call the
+    // waker again, now that it finds the task.
     if matches!(before, TaskState::Woken) {
         waker.wake();
     }

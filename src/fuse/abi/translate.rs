@@ -9,7 +9,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Inode numbers are never reused, so there is only one generation.
+/// The generation lets the kernel tell apart two inodes with the same number. keelfs never reuses a number, so all its
+/// inodes have the same generation.
 pub const GENERATION: Generation = Generation(0);
 /// The block size that `stat(2)` recommends for IO, in bytes. A large one saves requests to the cluster.
 const BLOCK_BYTES: u32 = 64 << 10;
@@ -19,7 +20,8 @@ const NANOS_PER_SECOND: u32 = 1_000_000_000;
 /// The last byte of a lock range that extends to the end of the file (`OFFSET_MAX` in the kernel).
 const KERNEL_RANGE_END: u64 = i64::MAX as u64;
 
-/// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file. The flags of the release have it too.
+/// This flag of an `open` request says that `execve(2)` opens the file (`__FMODE_EXEC` in linux/fs.h). The kernel also
+/// sets it in the `release` request that closes such a file.
 pub const OPENS_TO_EXECUTE: i32 = 0x20;
 
 /// The mode and umask of a new inode.
@@ -39,7 +41,7 @@ impl CreateMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RenameOptions {
     pub mode: RenameMode,
-    /// Fail if the new name exists.
+    /// Fail if the new name exists. `mode` alone cannot say that for a rename that leaves a whiteout.
     pub no_replace: bool,
 }
 
@@ -76,7 +78,8 @@ pub fn file_attr(attributes: &Attributes) -> FileAttr {
     }
 }
 
-/// In the reply to a lookup, the number 0 means that the name does not exist. The kernel ignores the other fields.
+/// The attributes with which a reply to a lookup says that the name does not exist. The inode number 0 means that, and
+/// the kernel ignores the other fields.
 pub const NO_INODE: FileAttr = FileAttr {
     ino: INodeNo(0),
     size: 0,
@@ -111,7 +114,7 @@ pub fn file_type(kind: FileKind) -> FileType {
     }
 }
 
-/// The arguments of `mknod(2)`.
+/// The kind of inode that `mknod(2)` creates with these arguments. A mode without a type means a regular file.
 pub fn new_node(mode: u32, rdev: u32) -> Result<NewNode, Errno> {
     match mode & libc::S_IFMT {
         libc::S_IFREG | 0 => Ok(NewNode::File),
@@ -123,14 +126,16 @@ pub fn new_node(mode: u32, rdev: u32) -> Result<NewNode, Errno> {
     }
 }
 
-/// A time for fuser. A time that `SystemTime` cannot represent becomes the epoch.
+/// Convert a time of keelfs for the FUSE library fuser. A time that `SystemTime` cannot represent becomes the epoch.
 fn system_time(time: Timestamp) -> SystemTime {
-    let whole = Duration::from_secs(time.seconds.unsigned_abs());
-    let base = if time.seconds < 0 { UNIX_EPOCH.checked_sub(whole) } else { UNIX_EPOCH.checked_add(whole) };
-    base.and_then(|base| base.checked_add(Duration::from_nanos(time.nanos.into()))).unwrap_or(UNIX_EPOCH)
+    let seconds = Duration::from_secs(time.seconds.unsigned_abs());
+    let nanos = Duration::from_nanos(time.nanos.into());
+    let whole_second = if time.seconds < 0 { UNIX_EPOCH.checked_sub(seconds) } else { UNIX_EPOCH.checked_add(seconds) };
+    whole_second.and_then(|second| second.checked_add(nanos)).unwrap_or(UNIX_EPOCH)
 }
 
-/// A time from fuser. Nanoseconds count forward, even before 1970.
+/// Convert a time from fuser. The nanoseconds of a [`Timestamp`] count forward even before 1970: 0.2 s before the epoch
+/// is the second -1, plus 0.8 s.
 fn timestamp(time: SystemTime) -> Timestamp {
     match time.duration_since(UNIX_EPOCH) {
         Ok(after) => {
@@ -211,6 +216,8 @@ pub fn kernel_lock_kind(mode: LockMode) -> i32 {
     }
 }
 
+/// Convert the first and last byte of a range from the kernel. In keelfs, a range that extends to the end of the file
+/// ends at `u64::MAX`.
 pub fn lock_range(start: u64, end: u64) -> LockRange {
     LockRange { start, end: if end >= KERNEL_RANGE_END { u64::MAX } else { end } }
 }

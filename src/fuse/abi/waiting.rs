@@ -1,12 +1,12 @@
 //! Waiting for the cluster, in such a way that the caller can still be killed.
 //!
-//! A process cannot end until its request gets a reply. The kernel reports a signal to the caller with
-//! `FUSE_INTERRUPT`.
+//! The *caller* is the thread whose system call has caused a request; `tid` is its id. A caller cannot end until its
+//! request gets a reply. When the caller gets a signal, the kernel sends the mount `FUSE_INTERRUPT`.
 //!
 //! * A wait for a lock has no deadline, and ends on any signal ([`until_signal`]).
-//! * Other requests must outlast a signal that the program handles. But the kernel's report does not name the signal,
-//!   and comes only once. So these requests end at their deadline. After a second of waiting, the mount also checks
-//!   regularly whether the caller is killed ([`bounded`]).
+//! * Any other request must continue if the program handles the signal, and end if the signal kills the program. But
+//!   `FUSE_INTERRUPT` does not name the signal, and comes only once for a request. So the mount ignores it here. The
+//!   request ends at its deadline, or when a regular check in `/proc` shows that the caller is killed ([`bounded`]).
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::signals::is_killed;
@@ -18,15 +18,17 @@ use std::time::{Duration, Instant};
 /// When the caller's signals are checked for the first time, and how often after that.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The proxy should keep the deadline. If it does not, the request fails this much later.
+/// The proxy should end each call at its deadline. In case it does not, the request fails this long after the deadline.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Set when the caller has got a signal.
 pub type Signal = tokio::sync::SetOnce<()>;
 
-/// Run `work`, which ends by itself after the signal. A living caller must learn whether its command has taken effect,
-/// so the work is abandoned only for a killed caller. If the mount cannot see the caller, it abandons the work once
-/// `timeout` has passed after the signal.
+/// Run the `work` of a request that waits for a lock. The work watches `signal` too, and ends by itself after it.
+///
+/// Even after the signal, a living caller must learn whether it has got the lock. So the work is abandoned only if the
+/// caller is killed. The mount cannot see that for a caller in another pid namespace ([`UNKNOWN_THREAD`]), whose work
+/// is abandoned once `timeout` has passed after the signal.
 pub async fn until_signal(
     tid: u32,
     signal: &Signal,

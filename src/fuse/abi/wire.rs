@@ -1,5 +1,7 @@
-//! Reads the type and the node of any request, which fuser 0.21 does not provide. Its `Request` is the header that the
-//! kernel has sent. For this, fuser is pinned to an exact version.
+//! Reads two fields of a request that the FUSE library fuser 0.21 does not provide: the type, and the inode.
+//!
+//! fuser's `Request` has the layout of the header that the kernel has sent, so this module reads the fields from its
+//! bytes. That layout is no part of fuser's interface, so keelfs pins fuser to an exact version.
 
 use fuser::{INodeNo, Request};
 
@@ -13,6 +15,7 @@ struct Header {
     nodeid: u64,
 }
 
+/// The size of the whole `struct fuse_in_header`.
 const HEADER_BYTES: usize = 40;
 /// Types of requests, from linux/fuse.h.
 const READ: u32 = 15;
@@ -27,12 +30,13 @@ pub fn opcode(request: &Request) -> u32 {
     header(request).opcode
 }
 
-/// Whether the thread of a request may have gone on without its reply. A later request can then overtake this one.
+/// Whether the calling thread may have continued without waiting for the reply. A later request of the same thread can
+/// then overtake this request.
 pub fn may_be_asynchronous(request: &Request) -> bool {
     matches!(opcode(request), READ | WRITE | RELEASE | RELEASEDIR)
 }
 
-/// The node that a request is about.
+/// The kernel's number of the inode that a request is about, which FUSE calls the node id.
 pub fn node(request: &Request) -> INodeNo {
     INodeNo(header(request).nodeid)
 }
