@@ -4,8 +4,17 @@
 //! [operation](crate::operations), and replies with its result. For example, `rm note` arrives in `unlink`, whose task
 //! runs [`Call::remove`], which sends the command `Unlink` to the cluster.
 //!
-//! With the mount option `notify`, some requests come from the mount's own [replay process](crate::replay). They get
-//! other answers, which change nothing.
+//! With the mount option `notify`, a child of the mount, the [replay process](crate::replay), repeats the changes of
+//! other mounts as system calls, so that the kernel raises inotify events. Its requests get special answers, which
+//! change nothing ([`Adapter::run_replayed`]).
+//!
+//! The kernel names an inode by a number of its own (`INodeNo`), and an open file by a *handle*. Inodes in snapshots,
+//! which are read-only, have special numbers called *aliases*. A task converts a number to an inode of the tree with:
+//!
+//! * [`Call::ino`], if the request may also concern a snapshot;
+//! * [`Call::live_ino`], which fails with `EROFS` for an inode in a snapshot;
+//! * [`Call::ino_to_change`], which fails likewise. But if a program changes the directory `.snapshots` itself, this
+//!   creates a real directory in its place.
 //!
 //! Invariants:
 //!
@@ -62,16 +71,17 @@ impl Adapter {
             Err(errno) => return reply.error(errno),
         };
         let ino = self.mounted.ino(inode);
-        // Nothing in a snapshot changes, so shared locks need no record.
+        // Nothing in a snapshot changes, and nobody can get an exclusive lock there. So a shared lock needs no record.
         if is_alias(ino) {
             return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
         }
         let wait = sleep && mode != LockMode::Unlock;
+        // The operation sets `is_claimed` later, if the mount can grant the lock without asking the cluster.
         let lock = LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed: false };
         self.lock(request, lock, reply);
     }
 
-    /// `mknod`, `mkdir` and `symlink`.
+    /// `mknod`, `mkdir` and `symlink`. `node` says what to create; it is an error if the type in a `mknod` is invalid.
     fn make(
         &self,
         request: &Request,
@@ -82,6 +92,7 @@ impl Adapter {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
+        // The route tells the reply how the kernel has reached the inode, so that the mount can track directories.
         let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
@@ -96,11 +107,14 @@ impl Adapter {
         });
     }
 
-    /// `fsync` and `fsyncdir`. Without write-behind, completed writes are durable, so the reply is `ENOSYS`. The kernel
-    /// takes that for success, and never asks again. It still writes mapped pages back first, and reports their errors
-    /// (fs/fuse/file.c, `fuse_fsync`).
+    /// `fsync` and `fsyncdir`. Only write-behind gives them work to do: without it, every completed write is durable.
+    ///
+    /// In that case the reply is `ENOSYS`, which the kernel takes for a success, and it never asks again. At an `fsync`
+    /// the kernel still writes mapped pages back, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
-        if self.mounted.fencing.losses().is_none() {
+        // Losses are tracked if this mount writes behind, or if an earlier mount at its path has.
+        let involves_write_behind = self.mounted.fencing.losses().is_some();
+        if !involves_write_behind {
             return reply.error(Errno::ENOSYS);
         }
         self.run(request, NO_DATA, reply, |call| async move { call.sync(call.ino(inode), handle).await });
@@ -111,7 +125,7 @@ impl Adapter {
         let name = name.to_owned();
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
-            return self.run_replayed(request, reply, |replayed| ready(replayed.change_name(parent, &name)));
+            return self.run_replayed(request, reply, |replayed| ready(replayed.permit_name_change(parent, &name)));
         }
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let parent = call.live_ino(parent).await?;
@@ -125,6 +139,7 @@ impl Filesystem for Adapter {
         self.negotiate(config)
     }
 
+    /// The mount has ended. Close the files that are still open, and release all locks in the cluster.
     fn destroy(&self) {
         self.mounted.files.handles().close_all();
         for (ino, owner) in self.mounted.locks.all_released() {
@@ -154,6 +169,7 @@ impl Filesystem for Adapter {
         self.run(request, NO_DATA, reply, move |call| async move { call.lookup(call.ino(parent), &name).await });
     }
 
+    /// The kernel gives up this many of its references to an inode. It has got one with each reply to a lookup.
     fn forget(&self, _: &Request, inode: INodeNo, lookups: u64) {
         self.mounted.kernel.directory_nodes().forget(inode, lookups);
         self.mounted.files.handles().forget(self.mounted.ino(inode), lookups);
@@ -188,14 +204,15 @@ impl Filesystem for Adapter {
 
     fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
         let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
-        self.make(request, parent, name, CreateMode::new(0o777, 0), Ok(NewNode::Symlink { target }), reply);
+        let mode = CreateMode { mode: 0o777, umask: 0 };
+        self.make(request, parent, name, mode, Ok(NewNode::Symlink { target }), reply);
     }
 
     fn link(&self, request: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.to_owned();
         let reply = EntryReply { reply, route: Route::Name { parent } };
         self.run_change(request, NO_DATA, reply, move |call| async move {
-            // For a link, snapshots count as another file system.
+            // A link to a file in a snapshot fails as a link across file systems does.
             let ino = call.live_ino(inode).await.or(Err(Errno::EXDEV))?;
             let parent = call.ino_to_change(parent).await?;
             call.link(ino, parent, &name).await
@@ -277,6 +294,8 @@ impl Filesystem for Adapter {
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         if self.is_replay(request) {
+            // The replay process opens a file only to raise the event of a close. With these flags, that neither
+            // touches the file's cached pages nor causes a `flush`.
             let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
             return reply.opened(FileHandle(answers::HANDLE), flags);
         }
@@ -295,6 +314,8 @@ impl Filesystem for Adapter {
     fn flush(&self, request: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
         let owners = self.mounted.locks.flushed(self.mounted.ino(inode), owner.0);
         if owners.is_empty() {
+            // No lock ends, so reply without a task. A task would tell the polling of the device about the request, so
+            // do that here.
             reply.ok();
             let is_answered = true;
             return self.polling.after_request(request.pid(), is_answered);
@@ -314,12 +335,14 @@ impl Filesystem for Adapter {
         _: bool,
         reply: ReplyEmpty,
     ) {
+        // The mount keeps no record of the files that the replay process opens.
         if handle.0 == answers::HANDLE {
             return reply.ok();
         }
         let ino = self.mounted.ino(inode);
 
-        // Watchers are told when a changed file is closed. With write-behind, that report can join the queue.
+        // Programs that watch the tree get an event when a changed file is closed, so report the close to the cluster.
+        // If the file's changes are in the queue of write-behind, the report must follow them there.
         if is_writable(flags) {
             let was_written = self.mounted.files.handles().take_written(ino);
             if was_written {
@@ -330,15 +353,18 @@ impl Filesystem for Adapter {
             }
         }
 
+        // Release the locks that end with the handle. That continues in the background.
         let owners = self.mounted.locks.released(ino, handle.0);
         if !owners.is_empty() {
             self.mounted.release(ino, owners);
         }
 
+        // Remove the records of the handle: who has opened it, whether it runs a program, and that the file is open.
         self.mounted.remove_open_file(ino, handle.0);
         self.mounted.files.handles().end_run(ino, flags.0);
         self.mounted.files.handles().close(ino);
         if !self.mounted.files.handles().is_open(ino) {
+            // If a killed `keelfs update --rename` has left this file behind, it is removed now.
             self.mounted.files.drafts().note_close(ino, &self.mounted.proxy, &self.mounted.runtime);
         }
 
@@ -348,6 +374,8 @@ impl Filesystem for Adapter {
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        // Another directory may have become the mount's root since the root was opened. So for a handle of the root,
+        // close the directory that was recorded at the open.
         let ino = self.mounted.root.closed(handle.0).unwrap_or(self.mounted.ino(inode));
         self.mounted.files.handles().close_directory(ino, handle.0);
         reply.ok();
@@ -375,15 +403,17 @@ impl Filesystem for Adapter {
         offset: u64,
         size: u32,
         _: OpenFlags,
-        caller: Option<fuser::LockOwner>,
+        lock_owner: Option<fuser::LockOwner>,
         reply: ReplyData,
     ) {
-        // Only a read into a buffer of the caller contains the lock owner (fs/fuse/file.c, `fuse_send_read`).
-        let is_page_read = caller.is_none();
+        // A *page read* fills the kernel's page cache, and not a buffer of the caller. It is the only kind of read
+        // without a lock owner (fs/fuse/file.c, `fuse_send_read`).
+        let is_page_read = lock_owner.is_none();
         let turn = self.turn_to_read(size);
         self.run(request, NO_DATA, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
-            // A read of pages is recorded before its task begins, because it may wait there.
+            // The mount must know of a page read from its arrival on. So record it before the task begins, which may
+            // have to wait for its turn.
             let mut page_read = None;
             if is_page_read {
                 call.inodes().with(from.ino, |inode| inode.note_page_read(call.caller()));
@@ -408,17 +438,21 @@ impl Filesystem for Adapter {
         _: Option<fuser::LockOwner>,
         reply: ReplyWrite,
     ) {
+        // In a write-back, the kernel writes dirty pages of a mapping. Any other write comes from a system call.
         let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let target = WriteAt::of(offset, flags.0, is_write_back);
         let keeps_setuid = !write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let work = |call: Call| {
             let ino = call.ino(inode);
+            // Writes and write-backs that overlap must reach the cluster in the order of their arrival. Tasks run in no
+            // order, so register the write before its task begins.
             let pending = target.register(call.mounted.files.overlay(), ino, data.len());
             let call = call.into_writer(keeps_setuid);
             let data = Bytes::copy_from_slice(data);
             async move {
                 let written = call.write(Position { ino, offset }, handle.0, target, data, pending).await?;
-                // The kernel sends no `fsync` after direct IO. `O_SYNC` includes this flag.
+                // For `O_DSYNC`, the kernel sends no `fsync` after a direct write, so sync here. `O_SYNC` includes that
+                // flag.
                 if flags.0 & libc::O_DSYNC != 0 {
                     call.sync(ino, Some(handle.0)).await?;
                 }
@@ -444,6 +478,7 @@ impl Filesystem for Adapter {
     ) {
         let ino = self.mounted.ino(inode);
         self.run(request, NO_DATA, reply, move |call| async move {
+            // Unlike a write, this request does not say whether the caller may keep setuid bits, so the mount checks.
             call.into_checked_writer().allocate(ino, handle.0, mode, offset, length).await
         });
     }
@@ -482,11 +517,13 @@ impl Filesystem for Adapter {
         if self.is_replay(request) {
             return self.run_replayed(request, reply, |replayed| replayed.get_attributes(inode));
         }
-        // The refresher gets its reply without a task. The requests that wait for the refresher may have used up the
-        // limit of requests in flight.
+        // The *refresher* is a thread of the mount that calls `statx` on a file to make the kernel accept a smaller
+        // size, while other requests wait for that. Those requests may have used up the limit of requests in flight. So
+        // the refresher gets its reply without a task, from attributes that were stored for it.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
             let ino = self.mounted.ino(inode);
-            return match self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).flatten() {
+            let stored = self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).unwrap_or(None);
+            return match stored {
                 Some(attributes) => reply.attr(&Duration::ZERO, &translate::file_attr(&attributes)),
                 None => reply.error(Errno::EAGAIN),
             };
@@ -533,7 +570,8 @@ impl Filesystem for Adapter {
             mtime: mtime.map(translate::time_change),
         };
         let handle = handle.map(|handle| handle.0);
-        // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
+        // With `kill_suid_gid`, the kernel asks to clear the setuid and setgid bits. It sets that flag for every change
+        // of the owner or group. In that case the flag is ignored, and the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let ino = call.ino_to_change(inode).await?;
@@ -569,6 +607,7 @@ impl Filesystem for Adapter {
     }
 
     fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        // This attribute tells keelfs's own tools which cluster and directory the mount shows. It needs no query.
         if name == Origin::ATTRIBUTE {
             let origin = Origin::new(self.mounted.proxy.nodes(), &self.mounted.root.path, self.mounted.device);
             let value = serde_json::to_vec(&origin).map(Bytes::from).or(Err(Errno::EIO));
@@ -583,9 +622,10 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
-        // The kernel reads the capabilities before a real `chown` or `truncate`, so the next change is no copy-up of
-        // overlayfs (see `privileges`). That is recorded here: the task may fail to start, and the kernel ignores
-        // errors.
+        // A `chown` or `truncate` clears a file's capabilities and setuid bits, except when overlayfs is copying the
+        // file to its upper layer. The mount tells the two apart by this request, which the kernel sends only before a
+        // real `chown` or `truncate`. So remove the record that would mark the next change as part of a copy (see
+        // `operations::privileges`). The task cannot do that: it may fail to start, and the kernel ignores the error.
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }
@@ -664,8 +704,9 @@ impl Filesystem for Adapter {
         self.set_lock(request, LockArguments { inode, handle, owner, pid, range, kind, sleep }, reply);
     }
 
-    /// The caller of a request has got a signal. Only a wait for a lock ends, because programs expect `EINTR` only from
-    /// that. fuser calls again if the wait's handler is still running.
+    /// The caller of the request `id` has got a signal. That ends only a wait for a lock, because programs do not
+    /// expect `EINTR` from other calls on files. If the wait's handler is still running, and so may not have registered
+    /// the wait yet, fuser calls this again.
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
         if let Some(signal) = self.lock_waits.lock().get(&id) {
             let _ = signal.set(());

@@ -1,16 +1,19 @@
-//! The answers to the requests of the [replay process](super), which repeats the changes of other mounts as system
-//! calls.
+//! The answers to the FUSE requests of the [replay process](super). That process repeats the changes of other mounts as
+//! system calls, so that the kernel raises inotify events.
 //!
 //! The changes have happened already, so no answer sends a command. For example, `unlink` only succeeds, and the kernel
-//! raises `IN_DELETE`. The adapter refuses all requests of the process that are not answered here.
+//! raises `IN_DELETE`. The mount refuses the requests of the process that are not answered here.
 //!
-//! The process is [shown](crate::callers::replay) some names as they were before the change. No other process sees
-//! them, because the kernel caches no names with `notify`. An inode of the tree always has its present attributes,
-//! which reach the kernel as those of any other reply do ([`coherence`](crate::operations::coherence)).
+//! For a call such as `unlink` to succeed, the process is [shown](crate::callers::replay) some names as they were
+//! before the change. A shown name leads to an inode of the tree, or to a *placeholder*, which exists only in the
+//! kernel. No other process sees the shown names, because the kernel caches no names on a mount that replays events.
+//!
+//! The kernel does share attributes among all processes. So an inode of the tree always gets its present attributes,
+//! with the same precautions as in any other reply ([`coherence`](crate::operations::coherence)).
 
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::abi::translate;
-use crate::callers::replay::stands_for_directory;
+use crate::callers::replay::{Shown, placeholder_kind};
 use crate::kernel_cache::inode::Purpose;
 use crate::kernel_cache::times::LATE_TIME;
 use crate::operations::call::Call;
@@ -22,9 +25,10 @@ use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
 use std::ffi::OsStr;
 use std::time::{Duration, Instant};
 
-/// The handle of the files that the process opens. The mount does not count them.
+/// All files that the replay process opens get this handle. The mount does not count them as open files.
 pub const HANDLE: u64 = 1 << 62;
-/// How long a request may wait for the cluster. The process may hold the lock of a directory meanwhile.
+/// How long a request of the replay process may wait for the cluster. The time is short, because the process may hold
+/// the kernel's lock of a directory meanwhile, which blocks other programs.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
 
 /// A request of the replay process.
@@ -39,33 +43,41 @@ impl Replayed {
     }
 
     pub async fn lookup(self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
+        // Before each call, the process looks up this special name, to make sure that it is talking to this mount.
         if name == PROBE {
             return Err(Errno::from_i32(PROBE_ERROR));
         }
         match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
-            Some(shown) => self.entry(shown.ok_or(Errno::ENOENT)?).await.map(Some),
-            None => self.call.lookup(parent, name).await,
+            Shown::Inode(ino) => self.entry(ino).await.map(Some),
+            Shown::Missing => Err(Errno::ENOENT),
+            Shown::Present => self.call.lookup(parent, name).await,
         }
     }
 
+    /// `mknod` and `mkdir`: the new name gets a placeholder.
     pub async fn make(self, parent: Ino, name: &OsStr, is_directory: bool) -> Result<Entry, Errno> {
-        self.change_name(parent, name)?;
+        self.permit_name_change(parent, name)?;
         self.entry(self.call.mounted.replay.placeholder(is_directory)).await
     }
 
-    /// Permit the change of a name only if it is one of the shown names. The kernel really unlinks or moves the inode
-    /// that it has found, and only at a shown name is that the planned inode.
-    pub fn change_name(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
-        let shown = self.call.mounted.replay.shown(parent, &translate::name(name)?);
-        if shown.is_some() { Ok(()) } else { Err(Errno::ESTALE) }
+    /// Let the process create, remove or rename a name, but only one of the shown names. After a success, the kernel
+    /// really unlinks or moves the inode that it has found at the name. At any other name, that could be an inode which
+    /// programs still use there.
+    pub fn permit_name_change(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
+        match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
+            Shown::Inode(_) | Shown::Missing => Ok(()),
+            Shown::Present => Err(Errno::ESTALE),
+        }
     }
 
-    pub fn rename(&self, from: INodeNo, name: &OsStr, to: INodeNo, new_name: &OsStr) -> Result<(), Errno> {
+    pub fn rename(&self, parent: INodeNo, name: &OsStr, new_parent: INodeNo, new_name: &OsStr) -> Result<(), Errno> {
         let mounted = &self.call.mounted;
-        self.change_name(mounted.ino(from), name)?;
-        self.change_name(mounted.ino(to), new_name)?;
-        if let Some(moved) = mounted.replay.shown(mounted.ino(from), &translate::name(name)?).flatten() {
-            mounted.kernel.directory_nodes().note_rename(moved, from, to);
+        self.permit_name_change(mounted.ino(parent), name)?;
+        self.permit_name_change(mounted.ino(new_parent), new_name)?;
+
+        // The kernel now moves the inode in its cache, and the mount keeps track of where the kernel has a directory.
+        if let Shown::Inode(moved) = mounted.replay.shown(mounted.ino(parent), &translate::name(name)?) {
+            mounted.kernel.directory_nodes().note_rename(moved, parent, new_parent);
         }
         Ok(())
     }
@@ -73,41 +85,51 @@ impl Replayed {
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
         let ino = self.call.current_ino(number).await?;
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
-        Ok(Reported { attributes: with_a_name(found), caller: self.call.caller() })
+        Ok(Reported { attributes: with_a_link(found), caller: self.call.caller() })
     }
 
+    /// `setattr`: change nothing, and reply with the present attributes.
     pub async fn set_attributes(self, ino: Ino) -> Result<Attributes, Errno> {
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
-        self.call.mounted.replay.note_changed(ino);
-        Ok(with_a_name(self.call.before_unconditional_reply(found, LATE_TIME).await))
+
+        // The reply to `setattr` is *unconditional*: the kernel accepts it even after a newer reply. So replies with a
+        // larger size must wait until this system call has returned, for `LATE_TIME` at most.
+        self.call.mounted.replay.note_setattr(ino);
+        let replied = self.call.before_unconditional_reply(found, LATE_TIME).await;
+        Ok(with_a_link(replied))
     }
 
-    /// Read an attribute. The kernel caches an access list for all processes, so the answer must be the real one.
+    /// Read an extended attribute. The kernel caches an ACL for all processes, so the answer must be the real one.
+    /// Placeholders and deleted inodes have no extended attributes.
     pub async fn xattr(self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
-        if stands_for_directory(ino).is_some() {
+        if placeholder_kind(ino).is_some() {
             return Err(Errno::NO_XATTR);
         }
-        self.call.xattr(ino, name).await.map_err(|error| if error == Errno::ESTALE { Errno::NO_XATTR } else { error })
+        match self.call.xattr(ino, name).await {
+            Err(Errno::ESTALE) => Err(Errno::NO_XATTR),
+            answer => answer,
+        }
     }
 
+    /// The answer to a lookup or a creation that leads to this inode.
     async fn entry(&self, ino: Ino) -> Result<Entry, Errno> {
         let entry = self.call.entry(self.attributes(ino).await?).await?;
-        Ok(Entry { attributes: with_a_name(entry.attributes), ..entry })
+        Ok(Entry { attributes: with_a_link(entry.attributes), ..entry })
     }
 
     async fn attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
-        if let Some(is_directory) = stands_for_directory(ino) {
-            return Ok(self.placeholder(ino, is_directory));
+        if let Some(kind) = placeholder_kind(ino) {
+            return Ok(self.placeholder_attributes(ino, kind));
         }
         match self.call.attributes(ino).await {
-            // The kernel may still watch an inode that the cluster has deleted.
+            // The cluster has deleted the inode, but programs may still watch it. Use its last known attributes.
             Err(Errno::ESTALE) => self.call.inodes().with(ino, |inode| inode.newest).ok_or(Errno::ESTALE),
             found => found,
         }
     }
 
-    fn placeholder(&self, ino: Ino, is_directory: bool) -> Attributes {
-        let kind = if is_directory { FileKind::Directory } else { FileKind::File };
+    /// A placeholder belongs to the user of the replay process, so that the kernel lets the process change it.
+    fn placeholder_attributes(&self, ino: Ino, kind: FileKind) -> Attributes {
         let time = Timestamp::default();
         Attributes {
             ino,
@@ -129,8 +151,9 @@ impl Replayed {
     }
 }
 
-/// These attributes with at least one link. Without a link, the kernel would end the watches of the inode before its
-/// removal is replayed. The kernel may not cache attributes that differ from the real ones.
-fn with_a_name(attributes: Attributes) -> Attributes {
+/// These attributes with a link count of at least 1. If the kernel saw the count 0, it would end the watches of the
+/// inode before the inode's removal is replayed. The false count does not last: the mount never lets the kernel cache
+/// attributes that differ from the real ones.
+fn with_a_link(attributes: Attributes) -> Attributes {
     Attributes { nlink: attributes.nlink.max(1), ..attributes }
 }

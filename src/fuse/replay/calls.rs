@@ -1,9 +1,13 @@
-//! The [replay process](super): it executes the system calls that the mount sends it, so that the kernel raises events.
+//! The code of the [replay process](super), a child of the mount. For each change of another mount, the mount sends it
+//! a system call that repeats the change. The process executes the call on the mount, and so the kernel raises inotify
+//! events.
 //!
-//! It is a separate process without the FUSE device, because a thread that waits for its own mount could never be
-//! killed. The mount answers its calls without changing anything, but on any other file system they would be real. So
-//! each call begins with a lookup that only its mount answers in a certain way, and no path may leave that mount.
-//! Nothing stays open between calls, so that the mount can end.
+//! A thread of the mount could not do this: while it waited for a reply of its own process, it could never be killed.
+//! So this is a separate process, which does not have the FUSE device open.
+//!
+//! The mount answers the calls without changing anything, but on any other file system they would make real changes.
+//! So before each call, the process makes a *probe*: a lookup that only its own mount answers with a special error. And
+//! no path may leave that mount. Nothing stays open between calls, so that the mount can be unmounted.
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,
@@ -16,24 +20,27 @@ use std::io::{BufRead, Write, stdin, stdout};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
-/// The mount answers a lookup of this name by its replay process with this error, which no other lookup has.
+/// The name that the probe looks up.
 pub const PROBE: &str = ".keelfs-replay";
+/// The mount's answer to the probe of its replay process. No other lookup fails with this error.
 pub const PROBE_ERROR: i32 = libc::EDOM;
-/// The result of a call if the directory is not that mount, or the mount cannot see the id of this process.
+/// The result of a call whose probe has failed: the mount is no longer at the mount point, or it does not recognize
+/// this process because it cannot see process ids.
 pub const NOT_THE_MOUNT: i32 = libc::ENODEV;
 
 const WITHIN_THE_MOUNT: ResolveFlags =
     ResolveFlags::BENEATH.union(ResolveFlags::NO_XDEV).union(ResolveFlags::NO_SYMLINKS);
+/// The flags to find an inode without opening it, which raises no event.
 const ONLY_PATH: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
-/// A name in a directory. Paths begin at the root of the mount, with a dot.
+/// A name in a directory. The path of the directory is relative to the root of the mount, such as `./d`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct At {
     pub directory: Vec<u8>,
     pub name: Vec<u8>,
 }
 
-/// A call that the mount asks for. The variants with one field have a path.
+/// A call that the mount asks for. The bytes in the last four variants are a path, such as `./d/a`.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Syscall {
     Create {
@@ -54,7 +61,7 @@ pub enum Syscall {
     Touch(Vec<u8>),
     /// Raises `IN_OPEN` and `IN_CLOSE_WRITE`.
     Close(Vec<u8>),
-    /// Raises nothing, and gives the kernel the present inode of a name.
+    /// Only looks up the path. That raises no event, but puts the present inode of the name into the kernel's cache.
     Look(Vec<u8>),
 }
 
@@ -64,11 +71,16 @@ impl At {
     }
 }
 
-/// Execute the calls on standard input, one line of JSON each, and print the error number of each, or 0.
+/// The main loop of the replay process. It reads calls from standard input, one line of JSON each. For each call it
+/// prints the error number, or 0 for a success.
 pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
     for line in stdin().lock().lines() {
-        let result = execute(mount_point, &serde_json::from_str(&line?)?);
-        writeln!(stdout(), "{}", result.err().map_or(0, Errno::raw_os_error))?;
+        let call: Syscall = serde_json::from_str(&line?)?;
+        let errno = match execute(mount_point, &call) {
+            Ok(()) => 0,
+            Err(error) => error.raw_os_error(),
+        };
+        writeln!(stdout(), "{errno}")?;
     }
     Ok(())
 }
@@ -76,7 +88,8 @@ pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
 fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     let root = open(mount_point, ONLY_PATH, Mode::empty()).or(Err(Errno::from_raw_os_error(NOT_THE_MOUNT)))?;
     match execute_in(&root, call) {
-        // A read-only mount with `notify` has a writable file system.
+        // The kernel refuses the call on a read-only mount. But if such a mount replays events, the file system behind
+        // it is writable, so a second, writable mount of that file system accepts the call.
         Err(Errno::ROFS) => {
             let writable = writable_copy(&root).or(Err(Errno::ROFS))?;
             execute_in(&writable, call)
@@ -85,19 +98,21 @@ fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     }
 }
 
+/// Make the probe, and then execute the call in the mount with this `root`.
 fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     let reach = |path: &[u8], flags| openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT);
-    // Make sure that this is the mount, and that it recognizes this process.
     match reach(PROBE.as_bytes(), ONLY_PATH) {
         Err(error) if error.raw_os_error() == PROBE_ERROR => {}
-        // Before the lookup, the kernel may need the attributes of the root from the cluster.
+        // Before the lookup, the kernel may ask for the attributes of the root, which need the cluster. So a timeout
+        // does not show that this is another file system.
         Err(Errno::TIMEDOUT) => return Err(Errno::TIMEDOUT),
         _ => return Err(Errno::from_raw_os_error(NOT_THE_MOUNT)),
     }
 
     let directory = |at: &At| reach(&at.directory, ONLY_PATH | OFlags::DIRECTORY);
-    let set_times = |path, access| {
-        let last_access = Timespec { tv_sec: 0, tv_nsec: access };
+    // The kernel raises `IN_MODIFY` if a call sets only the modification time, and `IN_ATTRIB` if it sets both times.
+    let set_times = |path, access_time| {
+        let last_access = Timespec { tv_sec: 0, tv_nsec: access_time };
         let last_modification = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         utimensat(reach(path, ONLY_PATH)?, "", &Timestamps { last_access, last_modification }, AtFlags::EMPTY_PATH)
     };

@@ -1,7 +1,12 @@
-//! Gets the events of the cluster, and has the [replay process](super) raise them one after the other.
+//! Fetches the cluster's *events*, which describe the changes of other clients, and has them *raised* as inotify events
+//! on this mount, one after the other.
 //!
-//! The nodes keep the events, so a mount that is behind needs no queue. If events are lost nevertheless, the mount
-//! makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to look again.
+//! To raise an event, the mount has a child, the [replay process](super), repeat the change as a system call. The mount
+//! answers that call without changing anything. The [`Planner`] chooses the calls, or *steps*, for each event.
+//!
+//! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, there is
+//! a *gap*, and the mount makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to
+//! look again.
 
 use super::calls::NOT_THE_MOUNT;
 use super::plan::{Planner, ReplayStep};
@@ -18,15 +23,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long a mount waits for the newest entry before it serves programs.
+/// How long a starting mount waits to learn the index of the newest entry, before it serves programs anyway.
 const START_TIME: Duration = Duration::from_secs(2);
+/// The time limit for a request for events, and for the queries of one plan.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
-/// The pause after events. Those of a busy file are merged meanwhile.
+/// The pause after a batch of events. The writes to a busy file gather meanwhile, and are then merged into one event.
 const GATHER_TIME: Duration = Duration::from_millis(20);
-/// The pause after a failure.
+/// The pause after a failed request, and after a rescan.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// An event is *late* after this time: programs may be using its new name by then.
+/// An event is *late* if it is raised more than this time after the change. Programs may have opened or mounted the
+/// changed name by then, so the plan must take more care not to disturb them.
 const LATE_AFTER: Duration = Duration::from_secs(1);
+/// The path of the mount's root in events.
+const ROOT_PATH: &[u8] = b"";
 
 /// The task that follows the cluster's events for one mount.
 pub struct Follower {
@@ -34,22 +43,25 @@ pub struct Follower {
     mount_point: PathBuf,
     /// The path of the mounted directory in the tree.
     top: Bytes,
-    /// The last entry whose events were replayed. `None`: unknown.
+    /// The last entry whose events were fetched. `None`: unknown, so the next request only asks for the newest entry.
     through: Option<LogIndex>,
-    /// Events are missing, so a rescan is due.
+    /// Events were missed, so a rescan is due.
     has_gap: bool,
     process: Option<ReplayProcess>,
+    /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
     restores: Restores,
-    /// Closes that [must wait](Planner::must_wait).
+    /// Events that report the close of an executable file which is open on this mount. Raising such an event would make
+    /// the open file appear as deleted, so the event waits until the file is closed here too.
     deferred: HashMap<Ino, Event>,
-    /// The mount points within this mount, in all namespaces. Reading them takes too long to do it for each event.
+    /// Where other file systems are mounted within this mount, in all namespaces. A plan needs them, because a replayed
+    /// call could unmount such a file system. Reading them takes too long to do it for each event.
     mount_points: Vec<PathBuf>,
     mount_points_read: Instant,
 }
 
 /// Why an event was not raised.
 enum Missed {
-    /// The tree has changed meanwhile.
+    /// The tree has changed since the plan was made. A new plan may succeed.
     ForNow,
     /// The cluster or the process has failed.
     Unanswered,
@@ -74,11 +86,12 @@ impl Follower {
             mount_points_read: Instant::now(),
         };
         // The first answer tells from which entry on to follow.
-        let first_answer = follower.next(START_TIME).await;
+        let first_answer = follower.fetch_events(START_TIME).await;
         follower.has_gap = first_answer.is_none();
         follower
     }
 
+    /// Raise events until the mount has `ended`.
     pub async fn run(mut self, ended: impl Future) {
         tokio::select! {
             () = self.follow() => {}
@@ -88,27 +101,32 @@ impl Follower {
     }
 
     async fn follow(&mut self) {
-        let mut answered = Instant::now();
+        let mut last_answer_at = Instant::now();
         loop {
+            // Some requests of programs wait until the events of a certain entry are raised, so publish the progress.
             self.mounted.replay.note_replayed(self.through);
-            // The next events may have waited at the node for so long.
-            let behind = answered.elapsed();
-            let Some(events) = self.next(REQUEST_TIME).await else {
+
+            // The next events may have happened right after the last answer, and have waited at the node since.
+            let waited_at_node = last_answer_at.elapsed();
+            let Some(events) = self.fetch_events(REQUEST_TIME).await else {
                 sleep(RETRY_PAUSE).await;
                 continue;
             };
-            answered = Instant::now();
+            last_answer_at = Instant::now();
 
             for event in merged(&events) {
-                self.mounted.replay.note_replayed(Some(LogIndex(event.index.0.saturating_sub(1))));
-                let is_late = behind + answered.elapsed() > LATE_AFTER;
+                // An entry may have several events, so only the entries before this event's entry are complete.
+                let previous_entry = LogIndex(event.index.0.saturating_sub(1));
+                self.mounted.replay.note_replayed(Some(previous_entry));
+
+                let is_late = waited_at_node + last_answer_at.elapsed() > LATE_AFTER;
                 let is_raised = self.translate_and_replay(event, is_late).await;
                 self.has_gap |= !is_raised;
             }
             self.replay_deferred().await;
 
             if self.has_gap {
-                let is_rescanned = self.rescan(b"").await;
+                let is_rescanned = self.rescan(ROOT_PATH).await;
                 self.has_gap = !is_rescanned;
                 sleep(RETRY_PAUSE).await;
             } else if !events.is_empty() {
@@ -117,15 +135,17 @@ impl Follower {
         }
     }
 
-    /// Fetch the next events. `None`: there was no answer, or the node no longer has the events.
-    async fn next(&mut self, within: Duration) -> Option<Vec<Event>> {
+    /// Fetch the next events, except those of this mount's own session. `None`: there was no answer `within` the time,
+    /// or the nodes no longer have the events.
+    async fn fetch_events(&mut self, within: Duration) -> Option<Vec<Event>> {
         let proxy = &self.mounted.proxy;
         match proxy.nodes().events(&self.top, self.through, proxy.live_session(), Instant::now() + within).await {
             Ok(Ok(Events { events, through })) => {
                 self.through = Some(through);
                 return Some(events);
             }
-            Ok(Err(_)) => {
+            // The nodes no longer have the events. Continue from the newest entry, and make a rescan.
+            Ok(Err(_gap)) => {
                 self.through = None;
                 self.has_gap = true;
             }
@@ -135,14 +155,14 @@ impl Follower {
         None
     }
 
-    /// Raise what watchers get for an event, which differs for those of a restore. `false`: they may have missed it.
+    /// Raise an event, or what replaces it if it is part of a restore. `false`: watchers may have missed it.
     async fn translate_and_replay(&mut self, event: &Event, is_late: bool) -> bool {
         match self.restores.translate(event) {
             Translation::Nothing => true,
             Translation::Event(event) => self.replay(&event, is_late).await,
             Translation::Entries(event, directory) => {
                 let is_raised = self.replay(&event, is_late).await;
-                if is_raised { self.create_entries(&directory).await } else { false }
+                if is_raised { self.announce_entries(&directory).await } else { false }
             }
         }
     }
@@ -165,12 +185,16 @@ impl Follower {
 
     /// Raise one event. `false`: watchers may have missed it.
     async fn replay(&mut self, event: &Event, is_late: bool) -> bool {
+        // An event that may have replaced a whole subtree cannot be repeated as one system call.
         let replaces_root = event.site.path.is_empty() && event.kind != EventKind::Attributes;
         let rescans_directory = event.kind == EventKind::Rescan && event.file == FileKind::Directory;
         if replaces_root || rescans_directory {
             return self.rescan(&event.site.path).await;
         }
 
+        // The list of mount points is renewed only for two kinds of events, and only if it is old. For a late event,
+        // programs have had time to mount something on the changed name. And the close of an executable file is
+        // replayed on a stand-in for the file, which would unmount whatever is mounted at the file's name.
         let needs_mount_points = is_late || event.kind == EventKind::Close;
         if needs_mount_points && self.mount_points_read.elapsed() > LATE_AFTER {
             let device = self.mounted.device;
@@ -183,13 +207,15 @@ impl Follower {
             return true;
         }
 
-        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`.
+        // Try three times, because the tree may change between a plan and its steps, as during `rm -r`. An event that
+        // this mount can never raise counts as done, and makes no gap.
         for is_last_try in [false, false, true] {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             let executed = self.execute(steps).await;
             let should_retry = matches!(executed, Err(Missed::ForNow | Missed::Unanswered));
             if !should_retry {
-                // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
+                // If the event has deleted an inode, new kernels raise `IN_DELETE_SELF` only when they have dropped all
+                // former names of the inode from their cache. So ask the kernel to drop them.
                 let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
                 self.mounted.kernel.notifier().prune(deleted.as_slice());
                 return true;
@@ -198,17 +224,20 @@ impl Follower {
         false
     }
 
-    /// Raise the events of new entries for all that a directory has. `false`: the cluster has not answered.
-    async fn create_entries(&mut self, site: &Site) -> bool {
+    /// Raise events as if each entry of this directory had just been created, and each file written and closed. This
+    /// tells watchers what a restore has put there. `false`: the cluster has not answered.
+    async fn announce_entries(&mut self, site: &Site) -> bool {
         let Site { directory, path } = site;
-        let mut after = 0;
+        // The listing comes in pages. Each request continues after the cookie of the last entry so far.
+        let mut cookie = 0;
         loop {
-            let Ok(entries) = self.planner().entries(*directory, after).await else { return false };
+            let Ok(entries) = self.planner().entries(*directory, cookie).await else { return false };
             let Some(last) = entries.last() else { return true };
-            after = last.cookie;
+            cookie = last.cookie;
             for DirectoryEntry { name, attributes, .. } in entries {
                 let site = Site { directory: *directory, path: [path, &b"/"[..], name.as_bytes()].concat().into() };
                 let Attributes { ino, kind: file, .. } = attributes;
+                // These events come from no log entry. `Event::rescan` only supplies empty values for the other fields.
                 let event = |kind| Event { kind, site: site.clone(), ino, file, ..Event::rescan(LogIndex(0)) };
                 self.replay_late(&event(EventKind::Create)).await;
                 if file == FileKind::File {
@@ -224,8 +253,10 @@ impl Follower {
         let others = self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root);
         for ino in [root].into_iter().chain(others) {
             let Ok(step) = self.planner().rescan(ino, below).await else { return false };
-            // If the inode has moved meanwhile, that has its own event.
-            if let Err(Missed::Unanswered) = self.execute(Vec::from_iter(step)).await {
+            // Only a missing answer fails the rescan. If the step fails because the inode has moved meanwhile, that
+            // move has its own event.
+            let executed = self.execute(Vec::from_iter(step)).await;
+            if let Err(Missed::Unanswered) = executed {
                 return false;
             }
         }
@@ -240,11 +271,13 @@ impl Follower {
     /// Have the replay process execute the steps, up to the first one that fails.
     async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), Missed> {
         for ReplayStep { call, names } in steps {
+            // During the call, the process sees these names as they were before the change.
             self.mounted.replay.show(names);
             let result = match self.process() {
                 Ok(process) => process.execute(&call).await,
                 Err(why) => Err(why),
             };
+            // `Ok` has the error number of the system call, or 0 for a success.
             match result {
                 Ok(0) => {}
                 Ok(NOT_THE_MOUNT) => {
@@ -289,8 +322,8 @@ impl Follower {
     }
 }
 
-/// The events, without each write that directly follows a write to the same file. One event is enough for them, because
-/// all of them have happened before the first one is replayed.
+/// The events, without the repeated writes: a write is left out if the previous event of its inode is a write at the
+/// same path. One event is enough for both writes, because both have happened before the first one is replayed.
 fn merged(events: &[Event]) -> impl Iterator<Item = &Event> {
     let mut last: HashMap<Ino, &Event> = HashMap::new();
     events.iter().filter(move |event| {

@@ -1,17 +1,22 @@
-//! Which system calls raise an event, and what the [replay process](super) is shown meanwhile.
+//! Plans the system calls with which the [replay process](super) repeats a change of another mount, so that the kernel
+//! raises the inotify event of that change.
 //!
-//! For example, another mount has renamed `d/a` to `d/b`. The plan is one call, `rename("d/a", "d/b")`. During that
-//! call, the process is shown the inode at `a`, and nothing at `b`. A watch belongs to an inode, so the call reaches
-//! `d` by its present path. Only the names in `d` are shown as they were.
+//! The change has already happened. So that the calls succeed, the mount *shows* the process some names as they were
+//! before. For example, another mount has renamed `d/a` to `d/b`. The plan is one call, `rename("d/a", "d/b")`. During
+//! that call, the process is shown the inode at `a`, and nothing at `b`. If `d` itself has moved since, the call uses
+//! the present path of `d`, because a watch belongs to an inode and not to a path.
 //!
-//! The calls have real effects on the kernel's cache, and must not harm programs:
+//! The calls change nothing in the cluster, but they do change the kernel's cache, and must not harm programs:
 //!
-//! * The kernel unlinks or moves the inode that it is shown. So it gets an inode of the tree only if the result is true
-//!   now: the inode has no name left, or it is at the target of the rename. Otherwise it gets a *placeholder*, an inode
-//!   that is not in the tree.
-//! * If a name is shown as free, the kernel drops the inode that it has there. What is mounted on it is unmounted, and
-//!   an open file appears as deleted in `/proc`. So mount points get `IN_ATTRIB` instead of their event. So do open
-//!   files if the event is *late*, when programs have had time to use the new names.
+//! * The kernel unlinks or moves the inode that it is shown. So it is shown an inode of the tree only if the result of
+//!   the call is still true: the inode has no name left, or it is at the target of the rename. Otherwise the kernel is
+//!   shown a *placeholder*, an inode that is not in the tree.
+//! * If a name is shown differently than it is now, the kernel drops the present inode at that name from its cache. A
+//!   file system that is mounted there is then unmounted, and an open file appears as deleted in `/proc`. So a mount
+//!   point gets only an event that tells its watchers to look again. So does an open file if the event is *late*: so
+//!   old that programs have had time to open the new name.
+//!
+//! An inode is *known* if the kernel has it in its cache.
 
 use super::calls::{At, PROBE, Syscall};
 use crate::callers::replay::ShownName;
@@ -44,32 +49,36 @@ pub struct Planner<'a> {
     pub mounted: &'a Mounted,
     /// The mount points that any namespace has recently had within this mount.
     pub mount_points: &'a [PathBuf],
-    /// The mounted directory, in the form of [`Site::path`].
+    /// The path of the mounted directory in the tree, with a slash before each name. It is empty for the tree's root.
     pub top: &'a [u8],
+    /// The deadline of all queries to the cluster.
     pub deadline: Instant,
 }
 
-/// A name of an event, as it is now.
+/// A name that an event mentions, resolved in the present tree.
 struct EventName {
-    /// How a call reaches the name.
+    /// The path of the directory and the name, as the system call gets them.
     at: At,
-    /// How the mount finds the name in a request.
+    /// The inode of the directory and the name, as they arrive in the kernel's requests.
     location: Location,
     /// The inode that has the name now.
     present: Option<Attributes>,
-    /// If the name's directory is gone, a made-up name in the root leads to that directory.
+    /// If the name's directory has no path any more, a call cannot reach it. The process is then shown this made-up
+    /// name in the root, which leads to that directory.
     detour: Option<ShownName>,
 }
 
 impl Planner<'_> {
-    /// The steps that raise an event. `is_last_try`: earlier plans have failed, so the kernel is shown only
-    /// placeholders to unlink or move.
+    /// The steps that raise an event. `is_last_try` means that earlier plans for the event have failed. The kernel is
+    /// then shown only placeholders to unlink or move.
     pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
         // The kernel never forgets a watched inode. If it knows none of the event's inodes, nobody watches them.
         let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
-        if !inodes.any(|ino| self.is_known(ino)) {
+        let may_be_watched = inodes.any(|ino| self.is_known(ino));
+        if !may_be_watched {
             return Ok(Vec::new());
         }
+        // The root has no name that a call could change, so only tell its watchers to look again.
         let is_about_root = event.site.path.is_empty();
         if is_about_root {
             return Ok(vec![Syscall::Touch(b".".into()).into()]);
@@ -89,7 +98,8 @@ impl Planner<'_> {
         }
 
         let mut steps = self.change_names(event, source.as_ref(), &target, is_last_try);
-        // Look up the present directories at these names again, so that a working directory gets its path back.
+        // These steps make the kernel drop the present inodes at the names. If one is the working directory of a
+        // program, that program no longer has a path. A new lookup of the name gives it back.
         for name in in_use {
             if name.present.is_some_and(|present| present.kind == FileKind::Directory) {
                 steps.push(Syscall::Look(name.at.path()).into());
@@ -106,8 +116,8 @@ impl Planner<'_> {
         (is_late && name.present.is_some_and(is_open_file)) || self.is_mounted_on(name)
     }
 
-    /// Whether this is the close of an executable file that is open here. Such a close is replayed on a placeholder,
-    /// which would make the open file appear as deleted.
+    /// Whether the event must wait, because it reports the close of an executable file that is open on this mount. The
+    /// close of an executable file is replayed on a placeholder, which would make the open file appear as deleted.
     pub async fn must_wait(&self, event: &Event) -> bool {
         if event.kind != EventKind::Close || !self.mounted.files.handles().is_open(event.ino) {
             return false;
@@ -116,16 +126,17 @@ impl Planner<'_> {
         matches!(found, Ok(Some(file)) if is_executable(&file))
     }
 
-    /// The next entries of a directory.
+    /// One page of a directory's listing: the entries that follow the cookie `after`. A deleted directory has none.
     pub async fn entries(&self, ino: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
         let query = Query::ReadDirectory { ino, after, limit: u32::MAX };
-        Ok(match found(self.mounted.proxy.query(query, self.deadline).await)? {
+        Ok(match none_if_missing(self.mounted.proxy.query(query, self.deadline).await)? {
             Some(Answer::Directory { entries, .. }) => entries,
             _ => Vec::new(),
         })
     }
 
-    /// The call that tells the watchers of an inode to look again, if it is at or below this path of the mount.
+    /// The step that tells the watchers of an inode to look again. `None`: the inode is gone, or is neither at nor
+    /// below the path `below`, which begins at the root of the mount.
     pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<ReplayStep>, Failure> {
         let Some(path) = self.path_of(ino).await? else { return Ok(None) };
         let without_dot = &path[1..];
@@ -145,8 +156,10 @@ impl Planner<'_> {
         is_last_try: bool,
     ) -> Vec<ReplayStep> {
         let is_directory = event.file == FileKind::Directory;
+        // The kernel is shown a real inode only if it knows that inode, because nobody can watch any other.
         let if_usable = |ino: Option<Ino>| ino.filter(|ino| !is_last_try && self.is_known(*ino));
         let real_or_placeholder = |ino| if_usable(ino).unwrap_or_else(|| self.mounted.replay.placeholder(is_directory));
+        // `event.deleted` is the inode that was at the target, if it has lost its last name through this change.
         let replaced = if_usable(event.deleted);
 
         if let Some(source) = source {
@@ -158,7 +171,8 @@ impl Planner<'_> {
         }
 
         let mut steps = Vec::new();
-        // A creation needs a removal too if a file from outside the mount has replaced another one.
+        // A rename from outside the mounted directory arrives as a creation. If it has replaced a file, the watchers of
+        // that file need a removal first.
         let is_removal = event.kind == EventKind::Remove;
         if is_removal || replaced.is_some() {
             let remove = Syscall::Remove { at: target.at.clone(), is_directory };
@@ -171,10 +185,11 @@ impl Planner<'_> {
     }
 
     /// The steps for an event that changes no name, such as a write. The watchers of the directory get the event with
-    /// the name of that time. The watchers of the inode get it wherever the inode is now.
+    /// the `name` that the inode had at the change. The watchers of the inode get the event wherever the inode is now.
     async fn change_inode(&self, event: &Event, name: EventName) -> Result<Vec<ReplayStep>, Failure> {
-        // A close is replayed by an open for writing, during which nobody could execute the file. So for an executable
-        // file, a placeholder is opened. The event is left out if that would harm the users of the present file.
+        // A close is replayed by opening the file for writing, and while a file is open for writing, nobody can execute
+        // it. So for an executable file, a placeholder is opened instead. That drops the present inode at the name, so
+        // the event is left out if another file is open there by now, or if a file system is mounted there.
         let executable = name.present.filter(|present| event.kind == EventKind::Close && is_executable(present));
         if let Some(executable) = executable {
             let is_other_and_open = executable.ino != event.ino && self.mounted.files.handles().is_open(executable.ino);
@@ -182,6 +197,8 @@ impl Planner<'_> {
                 return Ok(Vec::new());
             }
         }
+
+        // The call uses the present inode at the name. A placeholder stands in if that is missing or executable.
         let shown = match name.present {
             Some(present) if executable.is_none() => present.ino,
             _ => self.mounted.replay.placeholder(event.file == FileKind::Directory),
@@ -192,7 +209,8 @@ impl Planner<'_> {
             steps.push(name.step(call, Some(shown)));
         }
 
-        // If the inode no longer has this name, its own watchers need a second call.
+        // If the call has not reached the event's inode, the watchers of that inode need a second call, at its present
+        // path. A close gets none, because that call would open the real file for writing.
         let needs_second_call = shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino);
         if needs_second_call
             && let Some(path) = self.path_of(event.ino).await?
@@ -213,7 +231,8 @@ impl Planner<'_> {
             return Ok(EventName { at: At { directory, name: name.into() }, location, present, detour: None });
         }
 
-        // The directory has no path in the mount any more, so show it under a made-up name.
+        // The directory has no path in the mount any more, so show it under a made-up name in the root. The inode
+        // number makes that name unique.
         let made_up = format!("{PROBE}-{}", parent.0);
         let is_directory = true;
         let shown_parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(is_directory) };
@@ -226,8 +245,9 @@ impl Planner<'_> {
         })
     }
 
-    /// The directory that contains a name of an event. The mount's root is recognized by the path, because a client
-    /// with a scoped certificate knows its root by another number than events do.
+    /// The directory that contains a name of an event. For a name in the mount's root, the event's own number of the
+    /// directory may be wrong here: a client with a scoped certificate knows its root by another number than events do.
+    /// So that case is recognized by the path, which then has only its leading slash.
     fn directory(&self, site: &Site) -> Ino {
         let is_in_subdirectory = site.path.iter().skip(1).any(|byte| *byte == b'/');
         if is_in_subdirectory { site.directory } else { self.mounted.root.ino() }
@@ -239,12 +259,13 @@ impl Planner<'_> {
             return Ok(Some(b".".into()));
         }
         let answer = self.mounted.proxy.peek(ask::path(ino).query, self.deadline).await;
-        let Some(path): Option<Bytes> = found(answer.and_then(ask::typed))? else { return Ok(None) };
+        let Some(path): Option<Bytes> = none_if_missing(answer.and_then(ask::typed))? else { return Ok(None) };
         Ok(path_below(&path, self.top).map(|in_mount| [b".", in_mount].concat()))
     }
 
+    /// The attributes that a query returns. `None`: the name or the inode does not exist.
     async fn find(&self, query: Query) -> Result<Option<Attributes>, Failure> {
-        found(self.mounted.proxy.query(query, self.deadline).await.and_then(ask::typed))
+        none_if_missing(self.mounted.proxy.query(query, self.deadline).await.and_then(ask::typed))
     }
 
     fn is_known(&self, ino: Ino) -> bool {
@@ -256,12 +277,15 @@ impl Planner<'_> {
         name.present.is_some_and(|present| self.is_known(present.ino))
     }
 
-    /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount. It is
-    /// enough that the name occurs anywhere in the path of a mount point.
+    /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount. To be safe,
+    /// the answer is yes if the name occurs anywhere in the path of a mount point.
     fn is_mounted_on(&self, name: &EventName) -> bool {
+        // `self.mount_points` may be old, so read those of the mount's own namespace again.
         let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
+        // A relative path is only the last name of a mount point that may be in any file system.
         let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
-        points.flatten().any(|part| part.as_bytes() == name.at.name)
+        let mut components = points.flat_map(|point| point.iter());
+        components.any(|component| component.as_bytes() == name.at.name)
     }
 }
 
@@ -277,8 +301,8 @@ impl EventName {
     }
 }
 
-/// The steps in place of a change of names that would do harm. They tell the watchers of the directories, and of the
-/// inodes `in_use`, to look again.
+/// The steps that replace a change of `names` if replaying it would harm programs. They only tell watchers to look
+/// again: the watchers of the directories of the names, and of the present inodes at the names that are `in_use`.
 fn touch_instead(names: &[&EventName], in_use: &[&EventName]) -> Vec<ReplayStep> {
     let reachable = names.iter().filter(|name| name.detour.is_none());
     let directories = reachable.map(|name| Syscall::Touch(name.at.directory.clone()));
@@ -286,7 +310,8 @@ fn touch_instead(names: &[&EventName], in_use: &[&EventName]) -> Vec<ReplayStep>
     directories.chain(files).map(ReplayStep::from).collect()
 }
 
-/// The call that raises an event which changes no name. `found`: the inode at this path, if it is known.
+/// The call that raises an event which changes no name. `found` is the present inode at the path, if the planner has
+/// looked it up. `None`: the event is a close, but the path no longer leads to a regular file.
 fn call_for_inode(event: &Event, path: Vec<u8>, found: Option<Attributes>) -> Option<Syscall> {
     match event.kind {
         EventKind::Close if found.is_some_and(|found| found.kind != FileKind::File) => None,
@@ -311,7 +336,7 @@ fn look_again(path: Vec<u8>, kind: FileKind) -> Syscall {
 }
 
 /// Turn the refusal for a missing name or inode into `None`.
-fn found<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
+fn none_if_missing<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match answer {
         Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode)) => Ok(None),
         answer => answer.map(Some),

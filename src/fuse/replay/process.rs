@@ -1,4 +1,7 @@
 //! The mount's side of the [replay process](super): it starts the process, sends it calls, and stops it.
+//!
+//! The replay process is a child that repeats the changes of other mounts as system calls on this mount, so that the
+//! kernel raises inotify events. The mount sends it each call as a line of JSON, and gets a line with the result.
 
 use super::calls::Syscall;
 use crate::mounted::Mounted;
@@ -14,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-/// How long one call may take. Its requests may wait for an election.
+/// How long one system call may take. The FUSE requests that the call causes may have to wait for an election.
 const CALL_TIME: Duration = Duration::from_secs(20);
 
 /// A running replay process. It ends when its input is closed, and so also when the mount's process is killed.
@@ -30,30 +33,36 @@ impl ReplayProcess {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let calls = BufReader::new(UnixStream::from_std(ours)?);
-        // This path stays valid when an upgrade replaces the file.
+
+        // Run this same program. `/proc/self/exe` stays valid when an upgrade replaces the program's file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("keelfs").arg("replay").arg(mount_point).current_dir("/").stderr(Stdio::null());
         let child = command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs)).spawn()?;
+
+        // The mount recognizes the requests of the process by its id.
         mounted.replay.set_process(Some(child.id()));
         Ok(ReplayProcess { mounted, child, calls })
     }
 
-    /// Have the process execute a call. Returns the error number of the call, or 0. `Err`: the process has ended, or
-    /// hangs.
+    /// Have the process execute a call. Returns the error number of the call, or 0 for a success. `Err`: the process
+    /// has ended, or hangs.
     pub async fn execute(&mut self, call: &Syscall) -> Result<i32> {
-        let mut line = serde_json::to_string(call)? + "\n";
-        self.calls.write_all(line.as_bytes()).await?;
+        let order = serde_json::to_string(call)? + "\n";
+        self.calls.write_all(order.as_bytes()).await?;
 
-        line.clear();
-        let answered = timeout(CALL_TIME, self.calls.read_line(&mut line)).await;
+        let mut result = String::new();
+        let answered = timeout(CALL_TIME, self.calls.read_line(&mut result)).await;
         answered.map_err(|_| Error::other("it does not answer"))??;
 
-        // If the call has set attributes, the kernel has processed that reply by now. So other replies about the inode
-        // need not wait for it any longer.
-        if let Some(ino) = self.mounted.replay.take_changed() {
+        // The reply to a `setattr` request is *unconditional*: the kernel accepts it even after a newer reply. So if
+        // the call has set attributes, newer replies about that inode may be waiting. The call has returned, so the
+        // kernel has processed the reply, and they can continue.
+        if let Some(ino) = self.mounted.replay.take_setattr_inode() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
         }
-        line.trim().parse().map_err(|_| Error::other("it has ended"))
+
+        // If the process has ended, the line is empty.
+        result.trim().parse().map_err(|_| Error::other("it has ended"))
     }
 
     pub async fn stop(self) {
@@ -67,6 +76,7 @@ impl ReplayProcess {
 fn kill_and_reap(mounted: &Mounted, mut child: Child) {
     let _ = child.kill();
     let pid = Pid::from_child(&child);
+    // With `NOWAIT`, this waits for the exit without reaping the process.
     let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
     mounted.replay.set_process(None);
     let _ = child.wait();

@@ -1,12 +1,18 @@
-//! Translates the events of a restore, so that watchers see the old entries removed, and then the new ones created.
+//! Rewrites the events of `keelfs restore`, so that programs that watch a directory with inotify see its old entries
+//! removed, and then the new ones created.
 //!
-//! A restore builds the new tree in a hidden directory, such as `d/.keelfs-restore-…`. Then it may rename an entry
-//! out of there, or exchange the entries with those of `d`. Finally it removes the hidden directory and what is left in
-//! it.
+//! A restore builds the new tree in a *hidden directory*, such as `d/.keelfs-restore-…`. Its parent `d` is the
+//! *target*. The restore then publishes the tree in one of two ways:
 //!
-//! The events of building are left out: the new tree has moved before a watcher could add a watch to all that is in it.
-//! And its arrival becomes a creation, because a watcher of a whole tree lists a directory that was created, but not
-//! one that was renamed.
+//! * It renames one entry out of the hidden directory. Watchers get that as a creation, because a watcher of a whole
+//!   tree lists a directory that was created, but not one that was renamed.
+//! * It *exchanges* all entries of the hidden directory with those of the target. The cluster reports that as a
+//!   `Rescan` event of the target. The hidden directory now has the old entries.
+//!
+//! Finally the restore removes the hidden directory, with all that is left in it.
+//!
+//! The events of building the tree are left out. They would be of no use: the tree has moved before a watcher could add
+//! a watch to all that is in it.
 
 use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
@@ -18,16 +24,23 @@ const RESTORES_MAX: usize = 4096;
 /// The restores in progress.
 #[derive(Default)]
 pub struct Restores {
-    /// The *targets*, the directories that contain a hidden directory, by their paths. Each has its inode here once it
-    /// has got the new entries by an exchange.
-    targets: HashMap<Bytes, Option<Ino>>,
+    /// The phase of each restore, by the path of its target.
+    targets: HashMap<Bytes, Phase>,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    /// The new tree is still in the hidden directory.
+    Building,
+    /// The target, which is the inode `directory`, has got the new entries by an exchange.
+    Exchanged { directory: Ino },
 }
 
 /// What watchers get for an event.
 pub enum Translation {
     Nothing,
     Event(Event),
-    /// This event, and then the creation of all entries of this directory.
+    /// This event, and then a creation for each entry of a directory. The `Site` has that directory's inode and path.
     Entries(Event, Site),
 }
 
@@ -54,13 +67,14 @@ impl Restores {
             && let Some(source) = split(&from.path)
         {
             // A restored entry is renamed out of the hidden directory.
+            // No exchange follows, so the restore need not be remembered.
             self.targets.remove(&source.target);
             event.kind = EventKind::Create;
         } else if event.kind == EventKind::Rescan
-            && let Some(exchanged) = self.targets.get_mut(&event.site.path)
+            && let Some(phase) = self.targets.get_mut(&event.site.path)
         {
-            // The target has got the new entries.
-            *exchanged = Some(event.ino);
+            // A rescan of a target reports the exchange.
+            *phase = Phase::Exchanged { directory: event.ino };
         }
         event
     }
@@ -75,28 +89,33 @@ impl Restores {
         }
 
         let HiddenPath { target, below } = path;
+        // The depth is 0 for the hidden directory itself, and 1 for its entries.
         let depth = below.iter().filter(|byte| **byte == b'/').count();
-        let exchanged = self.targets.get(&target).copied().flatten();
-        match (&event.kind, depth, exchanged) {
+        let phase = self.targets.get(&target).copied();
+        match (&event.kind, depth, phase) {
             // The hidden directory is created: a restore begins.
             (EventKind::Create, 0, _) => {
                 if self.targets.len() >= RESTORES_MAX {
                     self.targets.clear();
                 }
-                self.targets.insert(target, None);
+                self.targets.insert(target, Phase::Building);
                 Translation::Nothing
             }
             // The hidden directory is removed: the restore ends. After an exchange, the new entries are announced now.
-            (EventKind::Remove, 0, _) => match self.targets.remove(&target).flatten() {
-                Some(directory) => Translation::Entries(event, Site { directory, path: target }),
-                None => Translation::Event(event),
+            (EventKind::Remove, 0, _) => match self.targets.remove(&target) {
+                Some(Phase::Exchanged { directory }) => Translation::Entries(event, Site { directory, path: target }),
+                Some(Phase::Building) | None => Translation::Event(event),
             },
-            // After an exchange, the hidden directory has the old entries. Watchers know them as those of the target.
-            (EventKind::Remove, 1, Some(directory)) => {
+            // After an exchange, the hidden directory has the old entries. Watchers still take them for entries of the
+            // target, so their removal is reported there.
+            (EventKind::Remove, 1, Some(Phase::Exchanged { directory })) => {
                 let site = Site { directory, path: [target, below].concat().into() };
                 Translation::Event(Event { site, ..event })
             }
+            // Other removals and renames pass unchanged. After an exchange they concern the old inodes, which programs
+            // may still watch.
             (EventKind::Remove | EventKind::Rename { .. }, ..) => Translation::Event(event),
+            // All other events are those of building the tree.
             _ => Translation::Nothing,
         }
     }
@@ -105,6 +124,7 @@ impl Restores {
 /// Split a path at its first hidden directory. `None`: it has none.
 fn split(path: &Bytes) -> Option<HiddenPath> {
     let mut slashes = (0..path.len()).filter(|at| path[*at] == b'/');
+    // `start` is the slash before the hidden directory's name. The search for the next slash continues from there.
     let start = slashes.find(|at| path[at + 1..].starts_with(RestoreStep::HIDDEN.as_bytes()))?;
     let end = slashes.next().unwrap_or(path.len());
     Some(HiddenPath { target: path.slice(..start), below: path.slice(end..) })
