@@ -1,8 +1,11 @@
 //! Whether a thread looks up a name in order to create it.
 //!
-//! The mount needs that for [`.snapshots`](crate::operations::snapshots): `mkdir .snapshots` succeeds only if the
-//! lookup before it finds nothing. A lookup request does not say what the caller intends. But `/proc` shows the
-//! thread's system call and its memory to those who may trace it.
+//! In each directory, a lookup of [`.snapshots`](crate::operations::snapshots) finds the directory's snapshots. But a
+//! program must also be able to create a real entry of that name, and the kernel permits `mkdir .snapshots` only if its
+//! preceding lookup finds nothing. So the mount must answer that lookup differently from all others.
+//!
+//! A lookup request does not say what the caller intends. But `/proc` shows a thread's system call and its memory, if
+//! the mount has the right to trace the thread.
 
 use keelfs_base::limits::PATH_BYTES_MAX;
 use keelfs_base::proc;
@@ -10,19 +13,22 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// `/proc` shows the call of a thread only once the thread sleeps. The mount looks so often, with this pause.
+/// `/proc` shows the system call of a thread only once the thread sleeps. Until then the mount tries again, at most
+/// `TRIES` times, with `PAUSE` in between.
 const TRIES: usize = 200;
 const PAUSE: Duration = Duration::from_micros(250);
 
-/// The last name of the path that this thread is creating. `None`: it does something else, or cannot be seen. Blocks.
+/// The last name of the path that this thread is creating. `None`: the thread creates nothing, or `/proc` does not show
+/// its call. Blocks while the thread is running.
 pub fn created_name(tid: u32) -> Option<Vec<u8>> {
     // The line has the number of the call in decimal, and then its arguments in hexadecimal.
     let line = system_call(tid)?;
     let mut words = line.split(' ');
     let call = words.next()?.parse().ok()?;
     let arguments: Vec<u64> = words.map_while(|word| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()).collect();
-    let address = new_path(call, *arguments.first_chunk()?)?;
+    let address = address_of_new_path(call, *arguments.first_chunk()?)?;
 
+    // The path is a C string in the thread's memory, and may end with slashes.
     let memory = File::open(proc::path(tid, "mem")?).ok()?;
     let mut buffer = [0; PATH_BYTES_MAX];
     let length = memory.read_at(&mut buffer, address).ok()?;
@@ -43,16 +49,20 @@ fn system_call(tid: u32) -> Option<String> {
 }
 
 /// The address of the path that this system call creates. `None`: it creates nothing.
-fn new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
+fn address_of_new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
+    // The number of `renameat`, which the crate libc lacks for this architecture.
+    #[cfg(target_arch = "aarch64")]
+    const SYS_RENAMEAT: libc::c_long = 38;
+
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
-    let position = match call {
+    let path_argument = match call {
         libc::SYS_mkdirat | libc::SYS_mknodat => 1,
         libc::SYS_openat if creates(arguments[2]) => 1,
         libc::SYS_symlinkat => 2,
         libc::SYS_linkat | libc::SYS_renameat2 => 3,
-        // The crate libc lacks this name of `renameat`.
         #[cfg(target_arch = "aarch64")]
-        38 => 3,
+        SYS_RENAMEAT => 3,
+        // x86-64 also has the older forms of these calls.
         #[cfg(target_arch = "x86_64")]
         older => match older {
             libc::SYS_mkdir | libc::SYS_mknod | libc::SYS_creat => 0,
@@ -64,5 +74,5 @@ fn new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
         #[cfg(not(target_arch = "x86_64"))]
         _ => return None,
     };
-    Some(arguments[position])
+    Some(arguments[path_argument])
 }

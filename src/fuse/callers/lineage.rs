@@ -1,4 +1,5 @@
-//! A caller's process and its ancestors. They tell whether the caller relies on a lock.
+//! The *lineage* of a calling thread: its process, and the ancestors of that process. The lineage tells whether the
+//! caller relies on a lock.
 //!
 //! For example, a shell takes a lock, and then starts `cp`. The lineage of `cp` contains the shell, and `cp` has
 //! started after the lock was taken. So if the lock is lost, the changes of `cp` must fail too.
@@ -6,11 +7,12 @@
 use super::process::{Process, Ticks};
 use keelfs_base::proc;
 
-/// The name of the *guard*: the process between `keelfs lock` and its command. It is not named `keelfs`, so that
-/// `pkill keelfs` leaves it running.
+/// `keelfs lock` runs a command while it holds a lock. The command's parent is a further process with this name, the
+/// *guard*. The guard is not named `keelfs`, so that `pkill keelfs` leaves it running.
 pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
-/// The guard takes this name before it kills the command, and so before another holder can get the lock. All mounts of
-/// the machine can read the name of a process: also that of a container, without a network, and without any right.
+/// When the lock is lost, the guard renames itself to this name, and then kills the command. Both happen before another
+/// holder can get the lock. The name tells the mounts of the machine about the loss: a mount can read the name of a
+/// process without a network and without any right, even if the process is in a container.
 pub const LOST_GUARD_NAME: &std::ffi::CStr = c"lock-lost";
 
 /// A process, then its parent, and so on. `None`: the caller cannot be identified.
@@ -18,12 +20,13 @@ pub const LOST_GUARD_NAME: &std::ffi::CStr = c"lock-lost";
 pub struct Lineage(Option<Vec<Process>>);
 
 impl Lineage {
-    /// Blocks as [`Process::read`] does.
+    /// Read the lineage from `/proc`, which blocks while one of its processes is in `execve`.
     pub fn of_thread(tid: u32) -> Lineage {
         Lineage(Process::of_thread(tid).map(|process| process.with_ancestors().collect()))
     }
 
-    /// The lineage of the caller of an earlier request. If that thread has ended, it relies on no lock.
+    /// The lineage of the caller of an earlier request. If that thread has ended, it relies on no lock, so its lineage
+    /// is empty instead of unknown.
     pub fn of_former_caller(tid: u32) -> Lineage {
         match Lineage::of_thread(tid) {
             Lineage(None) if proc::has_ended(tid) => Lineage(Some(Vec::new())),
@@ -31,33 +34,42 @@ impl Lineage {
         }
     }
 
+    /// The caller's own process. `None`: the caller cannot be identified, or has ended.
     pub fn process(&self) -> Option<&Process> {
         self.0.as_ref()?.first()
     }
 
-    /// Whether this may be the process that had the id `pid` at the time `since`, or stem from a child that it has
-    /// started after that time.
+    /// Whether the caller may rely on a lock that the process `pid` has held from the time `since`. That is so if the
+    /// caller is that holder, or descends from it through a child that the holder has started under the lock. A caller
+    /// that cannot be identified may rely on any lock.
     pub fn may_stem_from(&self, pid: u32, since: Ticks) -> bool {
         let Some(processes) = &self.0 else { return true };
-        match processes.iter().position(|process| process.pid == pid && process.started <= since) {
+        // A process that has started after `since` has only reused the holder's id.
+        let is_holder = |process: &Process| process.pid == pid && process.started <= since;
+        match processes.iter().position(is_holder) {
             None => false,
+            // The caller is the holder itself.
             Some(0) => true,
             Some(position) => {
-                let child = &processes[position - 1];
-                child.started >= since
+                let child_of_holder = &processes[position - 1];
+                child_of_holder.started >= since
             }
         }
     }
 
-    /// Whether the process ran under a `keelfs lock` whose lock may have another holder by now. Does not block.
+    /// Whether the caller ran under a `keelfs lock` whose lock may have another holder by now. Does not block.
     pub fn has_lost_guard(&self) -> bool {
-        let Some(process) = self.process() else { return false };
+        let Some(processes) = &self.0 else { return false };
+        let Some(process) = processes.first() else { return false };
         let names = [GUARD_NAME.to_bytes(), LOST_GUARD_NAME.to_bytes()];
-        let mut guards = self.0.iter().flatten().filter(|ancestor| names.contains(&ancestor.name.as_bytes()));
+        let mut guards = processes.iter().filter(|ancestor| names.contains(&ancestor.name.as_bytes()));
+
+        // The lineage may be old, so read the present name of each guard.
         guards.any(|guard| match proc::living_name(guard.pid) {
             Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => false,
             Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => true,
-            // The guard has ended. It waits for all processes with its SID, so if this is one of them, it was killed.
+            // The guard has ended. A guard ends normally only after all other processes with its SID (the id that
+            // setsid(2) assigns). So if the caller still has that SID, the guard was killed.
             _ => proc::number(process.pid, "NSsid:") == Some(guard.sid),
         })
     }

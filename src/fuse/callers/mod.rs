@@ -1,28 +1,30 @@
-//! Who has sent a request. The kernel names only a thread, so all else comes from [`/proc`](keelfs_base::proc).
+//! Finds out about the *caller*: the thread whose system call has caused a request of the kernel. A request has only
+//! the caller's thread id, user and group. All else comes from [`/proc`](keelfs_base::proc).
 //!
 //! The mount needs to know more for checks of permissions, and after a *loss*: when its session with the cluster ends,
 //! locks and queued changes are lost, and the processes that rely on them must get errors. For example, a shell script
 //! has lost its lock, and then starts `cp`. That `cp` must fail, although it has never held the lock itself.
 //!
-//! * A lost lock concerns the process that took the lock, and what it has started since. A caller's
-//!   [lineage](lineage::Lineage) shows whether it is one of them.
-//! * Lost changes concern a whole [program](program::Program): the processes with one *SID*, and those that work for
-//!   them. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session" always means the
-//!   mount's session with the cluster.
+//! * A lost lock concerns the process that took the lock, and the processes that it has started since. A caller's
+//!   [lineage](lineage::Lineage), the list of its ancestors, shows whether the caller is one of these processes.
+//! * Lost changes concern a whole [program](program::Program): the processes with one *SID*, and their helpers, such as
+//!   the command of a `sudo`. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session"
+//!   always means the mount's session with the cluster.
 //!
-//! **A caller that cannot be identified counts as affected by every loss.** The kernel gives all callers from other pid
-//! namespaces the id 0. These can be mistaken only for each other, so they count as one old process.
+//! **A caller that `/proc` does not show counts as affected by every loss.** Callers in other pid namespaces are an
+//! exception. The kernel gives them all the id 0, so the mount can tell them from every visible process, but not from
+//! each other. Together they count as one process that has run since the boot.
 //!
-//! | module | tells |
+//! | module | what it tells about a caller |
 //! |---|---|
 //! | `process` | what the files in `/proc` say of its process |
-//! | `program` `lineage` | to whom a process belongs |
+//! | `program` `lineage` | its program, and its ancestors |
 //! | `rights` | its groups and capabilities |
-//! | `signals` | whether it is killed or interrupted |
-//! | `threads` | whether it has left a section of the kernel |
+//! | `signals` | whether it is killed |
+//! | `threads` | whether it has run far enough in the kernel to have processed a reply |
 //! | `intent` | which name it is creating |
-//! | `mounts` | what it has mounted |
-//! | `replay` | whether it is the mount's own replay process, and what that process is shown |
+//! | `mounts` | the mounts in its namespace |
+//! | `replay` | whether it is the mount's helper that raises inotify events, and which old names that helper is shown |
 
 pub mod intent;
 pub mod lineage;

@@ -1,5 +1,7 @@
-//! The mounts in the namespace of a caller. For a caller that the mount cannot see, the namespace of this process is
-//! used.
+//! Reads which mounts a calling thread sees. A caller in a container has its own mount namespace, where parts of the
+//! tree may be bind-mounted, and other file systems may be mounted on directories of the tree.
+//!
+//! `tid` is the id of the caller, and `device` is the major and minor number of this keelfs mount.
 
 use super::UNKNOWN_THREAD;
 use crate::mount::table::{self, MountEntry};
@@ -8,9 +10,13 @@ use keelfs_fs::Ino;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::path::PathBuf;
 
-/// The directory in `/proc` that shows the mounts of this caller.
+/// The directory in `/proc` that shows the mounts of this caller. If `/proc` cannot show the caller, the mount's own
+/// process stands in for it.
 fn directory_of(tid: u32) -> PathBuf {
-    proc::path(tid, "").filter(|_| tid != UNKNOWN_THREAD).unwrap_or_else(|| "/proc/self".into())
+    match proc::path(tid, "") {
+        Some(directory) if tid != UNKNOWN_THREAD => directory,
+        _ => "/proc/self".into(),
+    }
 }
 
 /// The caller's mount points within the file system with this device. See [`table::mount_points_in`].
@@ -18,16 +24,20 @@ pub fn mount_points_in(tid: u32, device: Option<(u32, u32)>) -> Vec<PathBuf> {
     table::mount_points_in(device, &directory_of(tid))
 }
 
-/// Whether the caller has a mount of this inode, such as a bind mount. Sends no request to the mount with this device,
-/// but blocks if the path to a mount point leads through another file system that does not answer.
+/// Whether this inode is the root of one of the caller's mounts, such as a bind mount.
+///
+/// This causes no request to the keelfs mount, so it works while the cluster does not answer. But it blocks if the path
+/// to a mount point leads through another file system that does not answer.
 pub fn has_mounted(tid: u32, device: Option<(u32, u32)>, ino: Ino) -> bool {
     let process = directory_of(tid);
     let mut mounts = table::mounts_of(&process);
     mounts.retain(|mount| mount.device_numbers() == device);
-    // The path to a mount within another mount of this device would cause requests.
+
+    // Skip a mount that lies within another mount of this device: the path to it would cause lookup requests.
     let is_nested =
         |mount: &MountEntry| mounts.iter().any(|above| mount.path != above.path && mount.path.starts_with(&above.path));
     mounts.iter().filter(|mount| !is_nested(mount)).any(|mount| {
+        // `/proc/<tid>/root` leads into the caller's namespace. With `STATX_DONT_SYNC`, the kernel sends no request.
         let relative = mount.path.strip_prefix("/").unwrap_or(&mount.path);
         let path = process.join("root").join(relative);
         let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT, StatxFlags::INO);

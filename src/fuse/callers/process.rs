@@ -1,19 +1,23 @@
-//! One process, as `/proc/<pid>/stat` shows it.
+//! One process, as `/proc/<pid>/stat` shows it. The mount reads processes to find out which callers have lost a lock or
+//! queued changes.
+//!
+//! The *SID* of a process is the id that setsid(2) assigns, and that children inherit.
 
 use super::UNKNOWN_THREAD;
 use keelfs_base::{cgroup, proc};
 use procfs_core::process::{Stat, StatFlags};
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// More distant ancestors are ignored.
+/// A walk from a process to its ancestors ends after this many processes.
 pub const GENERATIONS_MAX: usize = 128;
 /// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
-/// The SID that all threads of the kernel get here: the process id of their parent `kthreadd`. `/proc` shows the SID 0
-/// for them, but also for all that process 1 starts without `setsid`.
+/// The SID that this module gives to all threads of the kernel: the process id of their parent `kthreadd`. `/proc`
+/// shows the SID 0 for these threads, which would mix them up with the processes that init starts without `setsid`.
 const KERNEL_SID: u32 = 2;
-/// So many characters of a cgroup's name are shown. The name of a container's cgroup has an id of 64 digits.
+/// A text for users shows only this many characters of a cgroup's name, which for a container has an id of 64 digits.
 const CGROUP_CHARACTERS_SHOWN: usize = 48;
 
 /// A time since the boot, in the unit in which `/proc` shows the start of a process.
@@ -26,7 +30,8 @@ impl Ticks {
     }
 }
 
-/// A process. The default value stands for all callers from other pid namespaces, which have the id 0.
+/// A process. The kernel gives all callers from other pid namespaces the id 0, so the mount cannot tell them apart. The
+/// default value stands for all of them, as one process with the id 0 that has run since the boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Process {
     pub pid: u32,
@@ -34,15 +39,19 @@ pub struct Process {
     pub started: Ticks,
     pub sid: u32,
     pub is_zombie: bool,
-    parent: u32,
+    parent_pid: u32,
+    /// The kernel's `PF_*` flags.
     flags: u32,
-    /// Where its stack begins. `execve` chooses that at random, and `fork` keeps it. 0: hidden from this process.
-    stack: u64,
+    /// The address at which the stack begins. `execve` chooses it at random, and `fork` keeps it. `None`: the mount has
+    /// no right to see it.
+    stack: Option<NonZeroU64>,
 }
 
 impl Process {
-    /// `None`: `/proc` does not show the process. Blocks while the process is in `execve`, where it may wait for this
-    /// mount (`do_task_stat` in fs/proc/array.c).
+    /// Read a process from `/proc`. `None`: `/proc` does not show it.
+    ///
+    /// This blocks while the process is in `execve` (`do_task_stat` in fs/proc/array.c). That `execve` may in turn wait
+    /// for a reply of this mount.
     pub fn read(pid: u32) -> Option<Process> {
         let stat: Stat = proc::parse(pid, "stat")?;
         let is_kernel_thread = stat.flags & StatFlags::PF_KTHREAD.bits() != 0;
@@ -52,9 +61,9 @@ impl Process {
             started: Ticks(stat.starttime),
             sid: if is_kernel_thread { KERNEL_SID } else { stat.session.try_into().ok()? },
             is_zombie: stat.state == 'Z',
-            parent: stat.ppid.try_into().ok()?,
+            parent_pid: stat.ppid.try_into().ok()?,
             flags: stat.flags,
-            stack: stat.startstack,
+            stack: NonZeroU64::new(stat.startstack),
         })
     }
 
@@ -63,14 +72,15 @@ impl Process {
         if tid == UNKNOWN_THREAD { Some(Process::default()) } else { Process::read(proc::process_of(tid)?) }
     }
 
-    /// The process that had this id at that time, if it still runs. Blocks as [`Process::read`] does.
+    /// The process that had the id `pid` at the time `since`, if it still runs. A process that has started later has
+    /// only reused the id. Blocks as [`Process::read`] does.
     pub fn still_running(pid: u32, since: Ticks) -> Option<Process> {
         Process::of_thread(pid).filter(|process| process.started <= since && !process.is_zombie)
     }
 
     /// Blocks as [`Process::read`] does.
     pub fn parent(&self) -> Option<Process> {
-        Process::read(self.parent)
+        Process::read(self.parent_pid)
     }
 
     /// This process, then its parent, and so on. Blocks as [`Process::read`] does.
@@ -78,13 +88,17 @@ impl Process {
         std::iter::successors(Some(self), Process::parent).take(GENERATIONS_MAX)
     }
 
-    /// Whether the process was forked from this parent, and still runs the same code. A daemon was not: its parent has
-    /// only adopted it.
+    /// Whether this process was forked from `parent`, and has not called `execve` since.
+    ///
+    /// The present parent need not be the process that forked: a daemon, whose first parent has ended, is adopted by
+    /// another process. Only a real copy has its stack at the same address as its parent.
     pub fn is_copy_of(&self, parent: &Process) -> bool {
-        let is_stack_hidden = self.stack == 0 || parent.stack == 0;
-        // Without the stacks, only a child of process 1 counts as adopted.
-        let has_same_stack = if is_stack_hidden { parent.pid != 1 } else { self.stack == parent.stack };
-        self.has_flag(StatFlags::PF_FORKNOEXEC) && has_same_stack && !self.is_zombie
+        let is_forked_from_parent = match (self.stack, parent.stack) {
+            (Some(own), Some(of_parent)) => own == of_parent,
+            // Without the addresses, only a child of process 1 counts as adopted.
+            _ => parent.pid != 1,
+        };
+        self.has_flag(StatFlags::PF_FORKNOEXEC) && is_forked_from_parent && !self.is_zombie
     }
 
     pub fn is_kernel_thread(&self) -> bool {
@@ -102,13 +116,13 @@ impl Process {
 
     /// A text for users, such as `postgres (process 812 in postgresql.service)`.
     pub fn describe(&self) -> String {
-        if self.pid == 0 {
+        if self.pid == UNKNOWN_THREAD {
             return "programs in other pid namespaces".into();
         }
         let cgroup = cgroup::of(self.pid).unwrap_or_default();
         let last_name = cgroup.rsplit('/').next().unwrap_or_default();
         let unit: String = last_name.chars().take(CGROUP_CHARACTERS_SHOWN).collect();
-        let place = if unit.is_empty() { unit } else { format!(" in {unit}") };
+        let place = if unit.is_empty() { String::new() } else { format!(" in {unit}") };
         format!("{} (process {}{place})", self.name, self.pid)
     }
 }

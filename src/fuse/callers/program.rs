@@ -1,27 +1,32 @@
-//! The program to which a caller belongs. When queued changes are lost, the mount refuses whole programs, so that the
-//! next command of a script does not build on the lost changes of the last one.
+//! The program to which a calling thread belongs. When changes in the queue of write-behind are lost, the mount refuses
+//! whole programs, so that the next command of a script does not build on the lost changes of the last one.
 //!
-//! A program is all processes with one SID (the id that setsid(2) assigns), such as a login, a service or a container.
-//! It includes the processes that work for it under another SID:
+//! A *program* is all processes with one SID (the id that setsid(2) assigns), such as a login, a service or a
+//! container. It also includes its *helpers*, which run under a SID of their own:
 //!
-//! * those that it has begun by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
-//! * those that it has begun through `su` or `sudo`.
+//! * processes that it has started by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
+//! * processes that it has started through `su` or `sudo`.
+//!
+//! The *head* of a SID is its oldest known process. To find a caller's program, the mount goes from the caller to the
+//! head of its SID. If that head is a helper, the mount continues in the same way from the head's parent.
 //!
 //! Decision: a cgroup is not a program. `cron.service` and many containers start independent programs for months, and a
-//! loss would refuse all the later ones. A cgroup only tells that two programs have nothing to do with each other.
+//! loss would refuse all the later ones. Different cgroups only show that two programs have nothing to do with each
+//! other.
 
+use super::UNKNOWN_THREAD;
 use super::process::{GENERATIONS_MAX, Process, Ticks};
 use keelfs_base::cgroup;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// These programs run a command with a new SID, and their caller waits for it.
+/// These tools may run a command under a new SID, while the program that has called them waits for the command.
 const USER_SWITCHERS: [&str; 3] = ["su", "sudo", "runuser"];
 
 /// The program of one caller. The default value stands for a caller that cannot be identified.
 #[derive(Debug, Default)]
 pub struct Program {
-    /// The *head* of a SID is its oldest known process. First comes the head of the caller's SID, then the head of the
-    /// SID for which that one works, and so on.
+    /// The heads of the program's SIDs. The first is the head of the caller's SID. Each further head belongs to the SID
+    /// that has started the preceding head as a helper.
     heads: Vec<Process>,
     /// A hash of the path of the program's cgroup.
     pub cgroup: u64,
@@ -30,10 +35,10 @@ pub struct Program {
 }
 
 impl Program {
-    /// Blocks as [`Process::read`] does.
+    /// Read the program from `/proc`, which blocks while one of the processes concerned is in `execve`.
     pub fn of_thread(tid: u32) -> Program {
-        let first = Process::of_thread(tid).map(head_of_sid);
-        let heads = std::iter::successors(first, |head| originator_of(head).map(head_of_sid));
+        let callers_head = Process::of_thread(tid).map(head_of_sid);
+        let heads = std::iter::successors(callers_head, |head| parent_of_helper(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
         let cgroup = heads.last().and_then(|head| cgroup::of(head.pid)).unwrap_or_else(|| "/".into());
         let is_service = cgroup::is_service(&cgroup);
@@ -50,39 +55,48 @@ impl Program {
         self.heads.iter().map(|head| head.sid)
     }
 
-    /// The caller's SID, if its leader runs. Then the program is the same for all threads with that SID.
+    /// The caller's SID, if the SID's leader still runs. (The leader is the process whose id equals the SID.) All
+    /// threads with that SID then have the same head, and so the same program.
     pub fn sid_with_leader(&self) -> Option<u32> {
-        self.heads.first().filter(|head| head.pid == head.sid && head.pid != 0).map(|head| head.sid)
+        let head = self.heads.first()?;
+        let is_leader = head.pid == head.sid && head.pid != UNKNOWN_THREAD;
+        is_leader.then_some(head.sid)
     }
 
+    /// Whether the caller is a thread of the kernel that works for any program, as for a loop device.
     pub fn is_kernel_worker(&self) -> bool {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
-    /// Whether a part of the program whose SID `is_chosen` may have existed at that time. That is always true for a
-    /// caller that cannot be identified, and never for a worker of the kernel.
-    pub fn may_have_run(&self, at: Ticks, is_chosen: impl Fn(u32) -> bool) -> bool {
-        let has_run = |head: &Process| head.started <= at && is_chosen(head.sid) && !head.is_kernel_worker();
-        self.heads.is_empty() || self.heads.iter().any(has_run)
+    /// Whether one of the program's SIDs may have existed at the time `at`. Only the SIDs for which `counts` is true
+    /// are considered. The result is always true for a caller that cannot be identified, and never for a worker of the
+    /// kernel.
+    pub fn may_have_run(&self, at: Ticks, counts: impl Fn(u32) -> bool) -> bool {
+        let is_unidentified = self.heads.is_empty();
+        let has_run = |head: &Process| head.started <= at && counts(head.sid) && !head.is_kernel_worker();
+        is_unidentified || self.heads.iter().any(has_run)
     }
 }
 
 /// The head of a process's SID: its leader, or if the leader has ended, the oldest ancestor with that SID.
 fn head_of_sid(member: Process) -> Process {
-    // All threads of the kernel have one SID, and one parent that began at the boot.
+    // All threads of the kernel have one SID, whose leader began at the boot. So that they do not all count as that
+    // old, each is its own head.
     if member.is_kernel_thread() {
         return member;
     }
     let sid = member.sid;
-    let oldest = || member.clone().with_ancestors().take_while(|process| process.sid == sid).last();
-    Process::read(sid).or_else(oldest).unwrap_or(member)
+    let oldest_ancestor = || member.clone().with_ancestors().take_while(|process| process.sid == sid).last();
+    let leader = Process::read(sid);
+    leader.or_else(oldest_ancestor).unwrap_or(member)
 }
 
-/// The process of another SID for which this head works, by the two rules above.
-fn originator_of(head: &Process) -> Option<Process> {
+/// The parent of this head, if the head is a helper of another SID. `None`: the program begins with this head.
+fn parent_of_helper(head: &Process) -> Option<Process> {
     let parent = head.parent().filter(|parent| parent.sid != head.sid)?;
-    let is_part_of_parent = head.is_copy_of(&parent) && cgroup::of(head.pid) == cgroup::of(parent.pid);
-    (is_part_of_parent || USER_SWITCHERS.contains(&parent.name.as_str())).then_some(parent)
+    let is_fork_in_same_cgroup = head.is_copy_of(&parent) && cgroup::of(head.pid) == cgroup::of(parent.pid);
+    let is_helper = is_fork_in_same_cgroup || USER_SWITCHERS.contains(&parent.name.as_str());
+    is_helper.then_some(parent)
 }
 
 #[cfg(test)]

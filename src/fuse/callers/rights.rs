@@ -1,7 +1,13 @@
-//! A caller's supplementary groups and capabilities, which a FUSE request does not contain.
+//! Checks of permissions that need a caller's supplementary groups or capabilities.
 //!
-//! They are read from `/proc/<tid>` while the caller waits for the reply. A caller in a pid namespace that this process
-//! cannot see counts as having no supplementary groups and no capabilities.
+//! A FUSE request contains only the id of the calling thread (`tid`), and one user and group (the `credentials`). So
+//! the mount reads the rest from `/proc/<tid>`, while the caller waits for the reply. The rights stay *unknown* in two
+//! cases, and each function says what it assumes then:
+//!
+//! * The caller is in a pid namespace that the mount cannot see. Most checks then assume no supplementary groups and no
+//!   capabilities.
+//! * The request has the credentials of another user than the thread's. overlayfs sends such requests: it acts with the
+//!   rights of the user who has mounted the overlay.
 //!
 //! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
 //! owner and group are mapped there. So root in a container may change the files of the container's users.
@@ -16,8 +22,9 @@ pub const EXECUTE: u32 = 0o1;
 
 /// capabilities(7): change the owner and group of any file.
 const CAP_CHOWN: u64 = 1;
-/// capabilities(7): bypass all permission bits; bypass those for reading and searching.
+/// capabilities(7): bypass all permission bits.
 const CAP_DAC_OVERRIDE: u64 = 1 << 1;
+/// capabilities(7): bypass the permission bits for reading and for searching.
 const CAP_DAC_READ_SEARCH: u64 = 1 << 2;
 /// capabilities(7): perform operations that are reserved for the owner of a file.
 const CAP_FOWNER: u64 = 1 << 3;
@@ -26,27 +33,29 @@ const CAP_FSETID: u64 = 1 << 4;
 /// capabilities(7): among other things, read and write `trusted.*` attributes.
 const CAP_SYS_ADMIN: u64 = 1 << 21;
 
-/// Whether the mode, the access list or a capability grants the caller the permission bits `wanted`. A caller whose
-/// groups and capabilities are unknown is admitted: the kernel knows them, and has admitted it.
-pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, list: Option<&[u8]>, wanted: u32) -> bool {
-    // Reading the groups takes as long as the rest of a request, and mostly they do not matter.
+/// Whether the file's mode, its `acl` or a capability grants the caller the permission bits `wanted`.
+///
+/// This repeats a check that the kernel has already passed. So a caller whose rights are unknown is admitted.
+pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, acl: Option<&[u8]>, wanted: u32) -> bool {
+    // Reading the groups takes as long as the rest of a request. They do not matter if the mode grants the access both
+    // to members of the file's group and to others.
     let grants_if = |is_in_group: bool| file.grants(None, credentials.uid, |_| is_in_group, wanted);
-    if list.is_none() && grants_if(false) && grants_if(true) {
+    if acl.is_none() && grants_if(false) && grants_if(true) {
         return true;
     }
 
     let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return true };
     let is_in_group = |gid| gid == credentials.gid || thread.groups.contains(&gid);
-    if file.grants(list, credentials.uid, is_in_group, wanted) {
+    if file.grants(acl, credentials.uid, is_in_group, wanted) {
         return true;
     }
 
-    let only_reads = wanted == READ || (wanted & WRITE == 0 && file.kind == FileKind::Directory);
-    let capabilities = if only_reads { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE };
+    let reads_or_searches = wanted == READ || (wanted & WRITE == 0 && file.kind == FileKind::Directory);
+    let capabilities = if reads_or_searches { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE };
     thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
-/// Whether the setgid bit of this file stays when the caller changes it: `in_group_or_capable` in the kernel.
+/// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     if credentials.gid == file.gid {
         return true;
@@ -59,35 +68,36 @@ pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) ->
 /// Whether a capability lets the caller do what only the owner of this file may: `inode_owner_or_capable` in the
 /// kernel, which does not require that the group is mapped.
 pub fn may_act_as_owner(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
-    has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps_owner(file))
+    caller_has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps_owner(file))
 }
 
-/// Whether the caller is root, and its capabilities are unknown. Then it counts as having all.
+/// Whether the caller is root, and `/proc` does not show its thread. Such a caller is assumed to have all capabilities.
 pub fn is_unknown_root(tid: u32, credentials: Credentials) -> bool {
     credentials.uid == 0 && ThreadRights::read(tid).is_none()
 }
 
 /// Whether a capability lets the caller remove this file from a sticky directory of another user.
 pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
-    has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps(file))
+    caller_has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps(file))
 }
 
-/// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits. The rights
-/// that overlayfs lends do not count, and neither does a user namespace without this machine's root.
+/// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits. The answer
+/// is no if the request has another user's credentials, or if this machine's root is not mapped in the thread's user
+/// namespace.
 pub fn may_keep_setuid(tid: u32, credentials: Credentials) -> bool {
-    let has_root = |namespace: &UserNamespace| namespace.uids.inside(0).is_some();
-    ThreadRights::with_credentials(tid, credentials)
-        .is_some_and(|thread| thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), has_root))
+    let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return false };
+    let maps_root = |namespace: &UserNamespace| namespace.uids.inside(0).is_some();
+    thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), maps_root)
 }
 
 /// Whether a capability lets the caller change the owner and group of this file.
 pub fn may_change_owner(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
-    has(tid, CAP_CHOWN, credentials, |namespace| namespace.maps(file))
+    caller_has(tid, CAP_CHOWN, credentials, |namespace| namespace.maps(file))
 }
 
 /// Whether the caller administers this machine, and so may read `trusted.*` attributes and change quotas. The kernel
 /// refuses this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace.
-/// Where the capabilities are unknown ([`ThreadRights::uses_other_credentials`]), root counts as having it.
+/// If the caller's rights are unknown, it counts as an administrator if it is root.
 pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     match ThreadRights::with_credentials(tid, credentials) {
         Some(thread) => thread.capabilities & CAP_SYS_ADMIN != 0 && is_in_our_namespace(tid),
@@ -95,15 +105,22 @@ pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     }
 }
 
-/// [`ThreadRights::has`] for a caller. An unknown thread has no capability.
-fn has(tid: u32, capability: u64, credentials: Credentials, reaches: impl FnOnce(&UserNamespace) -> bool) -> bool {
-    ThreadRights::read(tid)
-        .is_some_and(|thread| thread.has(capability, credentials, || UserNamespace::of(tid), reaches))
+/// Read the caller's rights, and check them with [`ThreadRights::has`]. A thread that `/proc` does not show has no
+/// capability.
+fn caller_has(
+    tid: u32,
+    capability: u64,
+    credentials: Credentials,
+    is_valid_in: impl FnOnce(&UserNamespace) -> bool,
+) -> bool {
+    let Some(thread) = ThreadRights::read(tid) else { return false };
+    thread.has(capability, credentials, || UserNamespace::of(tid), is_valid_in)
 }
 
 /// The fields of `/proc/<tid>/status` that matter here.
 #[derive(Debug, PartialEq, Eq)]
 struct ThreadRights {
+    /// The user id with which the thread accesses files.
     uid: u32,
     groups: Vec<u32>,
     /// The effective capabilities, valid in the thread's user namespace.
@@ -111,7 +128,7 @@ struct ThreadRights {
 }
 
 impl ThreadRights {
-    /// `None`: the thread is unknown here.
+    /// `None`: `/proc` does not show the thread.
     fn read(tid: u32) -> Option<ThreadRights> {
         ThreadRights::parse(&status(tid)?)
     }
@@ -126,32 +143,35 @@ impl ThreadRights {
         let groups = value("Groups:")?.split_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
         // The fields are the real, effective, saved and file system uid.
         let uid = value("Uid:")?.split_whitespace().nth(3)?.parse().ok()?;
-        Some(ThreadRights { uid, groups, capabilities: u64::from_str_radix(value("CapEff:")?, 16).ok()? })
+        let capabilities = u64::from_str_radix(value("CapEff:")?, 16).ok()?;
+        Some(ThreadRights { uid, groups, capabilities })
     }
 
-    /// Whether the request carries the credentials of another user than the thread's. overlayfs sends those of the user
-    /// who mounted it. That user's capabilities are unknown; only root is assumed to have them.
+    /// Whether the request carries the credentials of another user than the thread's, as a request of overlayfs does.
     fn uses_other_credentials(&self, credentials: Credentials) -> bool {
         self.uid != credentials.uid
     }
 
-    /// Whether the caller has one of the bits in `capability`, in a user namespace that `reaches` the file in question.
-    /// The `namespace` is read only if it matters, because most callers have no capability.
+    /// Whether the caller has one of the bits in `capability`, and may use it for the file in question.
+    ///
+    /// `read_namespace` returns the caller's user namespace. It is called only if needed, because most callers have no
+    /// capability. `is_valid_in` tells whether a capability in that namespace applies to the file.
     fn has(
         &self,
         capability: u64,
         credentials: Credentials,
-        namespace: impl FnOnce() -> Option<UserNamespace>,
-        reaches: impl FnOnce(&UserNamespace) -> bool,
+        read_namespace: impl FnOnce() -> Option<UserNamespace>,
+        is_valid_in: impl FnOnce(&UserNamespace) -> bool,
     ) -> bool {
-        let is_other = self.uses_other_credentials(credentials);
-        if !is_other && self.capabilities & capability == 0 {
+        let acts_as_other_user = self.uses_other_credentials(credentials);
+        if !acts_as_other_user && self.capabilities & capability == 0 {
             return false;
         }
-        let Some(namespace) = namespace() else { return false };
-        // Of other users, only the root of the namespace is assumed to have the capability.
-        let is_capable = !is_other || namespace.uids.inside(credentials.uid) == Some(0);
-        reaches(&namespace) && is_capable
+        let Some(namespace) = read_namespace() else { return false };
+        // If the thread acts as another user, `/proc` does not show that user's capabilities. Only the root of the
+        // namespace is assumed to have them.
+        let is_capable = !acts_as_other_user || namespace.uids.inside(credentials.uid) == Some(0);
+        is_valid_in(&namespace) && is_capable
     }
 }
 
@@ -174,21 +194,24 @@ impl UserNamespace {
         self.uids.inside(file.uid).is_some()
     }
 
+    /// Whether both the owner and the group of the file are mapped.
     fn maps(&self, file: &Attributes) -> bool {
         self.maps_owner(file) && self.gids.inside(file.gid).is_some()
     }
 }
 
+/// Whether the thread is in the same user namespace as the mount's process.
 fn is_in_our_namespace(tid: u32) -> bool {
     let namespace = |tid| proc::path(tid, "ns/user")?.read_link().ok();
     namespace(std::process::id()).is_some_and(|ours| namespace(tid) == Some(ours))
 }
 
-/// `uid_map` of user_namespaces(7): the first id inside, the first id outside, and the length of each range. "Outside"
-/// is the namespace of the process that reads the map, which is this one.
+/// A `uid_map` or `gid_map` of user_namespaces(7). Each range is the first id inside the namespace, the first id
+/// outside, and the number of ids. "Outside" is the namespace of the mount's process, which reads the map.
 struct IdMap(Vec<[u32; 3]>);
 
 impl IdMap {
+    /// The map in which each id stands for itself.
     fn all() -> IdMap {
         IdMap(vec![[0, 0, u32::MAX]])
     }
@@ -201,7 +224,7 @@ impl IdMap {
         text.lines().map(range).collect::<Option<_>>().map(IdMap)
     }
 
-    /// The id inside of the user or group that has this id outside.
+    /// Translate an id from outside the namespace to the id inside. `None`: the id is not mapped.
     fn inside(&self, id: u32) -> Option<u32> {
         self.0.iter().find_map(|[inside, outside, count]| {
             let offset = id.checked_sub(*outside).filter(|offset| offset < count)?;

@@ -1,19 +1,26 @@
-//! Whether a thread has left a short section of the kernel in which it cannot sleep.
+//! Whether a thread has left a *section*: a short piece of the kernel's code in which the thread cannot sleep.
 //!
-//! The mount sometimes has to wait for that. For example, it has sent a thread a reply, and must know that the thread
-//! has processed it. The kernel does not report that. But the thread has left the section if it has slept since, or if
-//! a tick of the clock has found it in user mode. Run time is no proof: it also grows while the host has paused a
-//! virtual processor.
+//! For example, the mount has sent a thread a reply, and must wait until the thread has stored the reply in the
+//! kernel's caches. That takes microseconds, but the thread may get no processor for a long time, and the kernel does
+//! not report when the thread is done. So the mount looks for one of two proofs that the thread has left the section:
+//!
+//! * The thread has slept since.
+//! * The kernel's timer interrupt has found the thread in user mode since.
+//!
+//! The thread's run time is no proof: in a virtual machine, it also grows while the host has paused the processor. Run
+//! time serves only as a last resort, because a thread that only computes may never give a proof.
 
 use keelfs_base::proc;
 use keelfs_proxy::since_boot;
 use procfs_core::process::Schedstat;
 use std::time::Duration;
 
-/// Such a section takes microseconds. This is also the least that a limit of processor time grants in each period.
+/// The run time that is taken to be enough for a section, which needs only microseconds. It is no higher, because a
+/// cgroup's limit on processor time may grant a thread as little as this in each period.
 const SECTION_TIME: Duration = Duration::from_millis(1);
-/// The run time that covers a section if the thread was running already: the kernel counts it in ticks of up to 4 ms.
-const RUN_TIME: Duration = SECTION_TIME.saturating_add(Duration::from_millis(4));
+/// As [`SECTION_TIME`], if the thread may have been on a processor when its run time was first read. The kernel then
+/// shows a run time that is too low by up to 4 ms, the interval of its timer interrupt.
+const SECTION_TIME_IF_RUNNING: Duration = SECTION_TIME.saturating_add(Duration::from_millis(4));
 /// From linux/posix-timers_types.h: the clock of the time in user mode.
 const CPUCLOCK_VIRT: libc::clockid_t = 1;
 
@@ -39,7 +46,7 @@ impl Awake {
         Some(Awake { tid, sleeps, user_time })
     }
 
-    /// Whether the thread may still be in the section in which it was when this value was read.
+    /// Whether the thread may still be in the section in which it was when `self` was read: it has given neither proof.
     pub fn may_be_stalled(&self) -> bool {
         let Some(now) = Awake::of(self.tid) else { return false };
         let has_slept = now.sleeps != self.sleeps;
@@ -48,8 +55,8 @@ impl Awake {
     }
 }
 
-/// The time of the ticks that have found a process in user mode. The figure in `/proc` does not fit: it is a share of
-/// the run time.
+/// The time that a process has spent in user mode, counted by the timer interrupts that have found it there. The user
+/// time in `/proc` would be no proof, because the kernel computes that figure as a share of the run time.
 fn user_time(pid: u32) -> Option<Duration> {
     // The id of a process's clock, as `make_process_cpuclock` in the kernel builds it.
     let clock = (!(pid as libc::clockid_t) << 3) | CPUCLOCK_VIRT;
@@ -59,7 +66,8 @@ fn user_time(pid: u32) -> Option<Duration> {
     is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-/// How much a thread has run.
+/// How much a thread had run at one moment. The mount reads this while the thread waits for a reply, and later compares
+/// it with a new reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub tid: u32,
@@ -81,25 +89,31 @@ impl Progress {
         Some(Progress { tid, read_at: since_boot(), run_time, turns: counts.pcount })
     }
 
-    /// Whether the thread has processed the reply for which it waited when this value was read. That reply must have
-    /// been sent since. A thread that only computes may never prove its progress, so its run time counts after
-    /// `patience`.
+    /// Whether the thread has processed the reply for which it waited when `self` was read. That reply must have been
+    /// sent since.
+    ///
+    /// The thread has processed it if the thread now sleeps or has ended. Once `patience` has passed since the reading,
+    /// enough run time counts too.
     pub fn has_processed_reply(self, patience: Duration) -> bool {
         let is_overdue = since_boot() >= self.read_at + patience;
+        let is_awake = Awake::of(self.tid).is_some();
         let has_run = || Progress::of(self.tid).is_some_and(|now| now.has_run_since(self));
-        Awake::of(self.tid).is_none() || (is_overdue && has_run())
+        !is_awake || (is_overdue && has_run())
     }
 
-    /// Whether the thread has run for a whole section since `waiting` was read.
-    fn has_run_since(self, waiting: Progress) -> bool {
-        // The run time of a thread that waits is exact. But without a new turn, it may not have begun to wait by then.
-        let needed = if self.turns > waiting.turns { SECTION_TIME } else { RUN_TIME };
-        self.run_time >= waiting.run_time + needed
+    /// Whether the thread has run for a whole section between the `earlier` reading and this one.
+    fn has_run_since(self, earlier: Progress) -> bool {
+        // The kernel shows the exact run time only for a thread that is not on a processor. If the thread has not got a
+        // processor anew, it may still have had one at the earlier reading.
+        let has_new_turn = self.turns > earlier.turns;
+        let needed = if has_new_turn { SECTION_TIME } else { SECTION_TIME_IF_RUNNING };
+        self.run_time >= earlier.run_time + needed
     }
 }
 
 #[cfg(test)]
 impl Progress {
+    /// A reading for a simulated thread, of which only the id matters.
     pub fn of_model(tid: u32) -> Progress {
         Progress { tid, ..Progress::default() }
     }
