@@ -1,7 +1,8 @@
-//! The processes that rely on the locks of this mount. If a lock is lost with its session, their changes must fail.
+//! The processes that rely on the locks of this mount. When the mount's session ends, its locks are *lost*, and the
+//! changes of these processes must fail.
 //!
-//! A holder is recorded from the grant until the cluster has confirmed the release. Only then is it known whether the
-//! lock was released or lost.
+//! A holder is recorded from the grant of its lock until the cluster has confirmed the release. The record outlasts the
+//! unlock, because only the cluster's answer shows whether the lock had been lost before.
 
 use crate::callers::lineage::Lineage;
 use crate::callers::process::{Process, Ticks};
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 #[derive(Clone, Copy, Debug)]
 pub struct LocalHolder {
     pub ino: Ino,
+    /// The owner of the lock, the open file through which it was taken, and the session in which it was granted.
     pub requester: Requester,
     /// The process that has asked for the lock.
     pub locker: u32,
@@ -24,17 +26,19 @@ pub struct LocalHolder {
 }
 
 impl LocalHolder {
+    /// The holder's own processes: the opener, if there is one, and the locker.
     pub fn pids(&self) -> impl Iterator<Item = u32> {
         self.opener.into_iter().chain([self.locker])
     }
 
-    /// Whether this process is one of the holder's, or stems from a child that they have started under the lock.
+    /// Whether a process relies on this lock: it is one of the holder's own processes, or descends from a child that
+    /// one of them has started under the lock. The [`Lineage`] is the process with its ancestors.
     pub fn includes(&self, process: &Lineage) -> bool {
         self.pids().any(|pid| process.may_stem_from(pid, self.since))
     }
 
-    /// The holder's processes that still run. If there are none, other processes have inherited the descriptor, as
-    /// after a daemon has forked. Blocks as [`Process::read`] does.
+    /// The holder's own processes that still run. If the lock is held although none runs, other processes have
+    /// inherited the descriptor, as after a daemon has forked. This reads `/proc`, which blocks during an `execve`.
     pub fn running(&self) -> impl Iterator<Item = Process> {
         self.pids().filter_map(|pid| Process::still_running(pid, self.since))
     }
@@ -58,7 +62,7 @@ impl Holders {
         }
     }
 
-    /// The holders in all sessions before this one.
+    /// The holders of lost locks: those in all sessions before the `live` one. Later sessions have higher ids.
     pub fn lost(&self, live: SessionId) -> Vec<LocalHolder> {
         self.0.lock().range(..live).flat_map(|(_, files)| files.values().flatten().copied()).collect()
     }
@@ -70,15 +74,15 @@ impl Holders {
         holders.map(|holder| holder.locker).collect()
     }
 
-    /// Whether the process holds a lock on this file in this session.
+    /// Whether the process relies on a lock on this file that was granted in this session.
     pub fn includes(&self, session: SessionId, ino: Ino, process: &Lineage) -> bool {
         let sessions = self.0.lock();
         let of_file = sessions.get(&session).and_then(|files| files.get(&ino));
         of_file.into_iter().flatten().any(|holder| holder.includes(process))
     }
 
-    /// Remove each holder of this file that `is_done`. `before_removal` runs under the mutex, so it has ended before
-    /// any other thread can find the holder missing.
+    /// Remove each holder of this file for which `is_done` is true, and pass it to `before_removal`. That callback runs
+    /// under the mutex. So another thread either still finds the holder, or sees all that the callback has done.
     pub fn remove(&self, ino: Ino, is_done: impl Fn(&LocalHolder) -> bool, before_removal: impl Fn(LocalHolder)) {
         let mut sessions = self.0.lock();
         for files in sessions.values_mut() {

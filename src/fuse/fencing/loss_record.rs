@@ -1,8 +1,11 @@
 //! The record of a mount's *losses*: the moments at which changes in its queue of write-behind were lost.
 //!
-//! The record also lists the *writers*: the programs that have changes in the queue now. The mount stores it in its
-//! [queue marker](super::queue_marker). If the mount is killed, the next mount reads the record, and counts the kill as
-//! one more loss for those writers. [`losses`](super::losses) has the rules for programs after a loss.
+//! The record also lists the *writers*: the programs that have changes in the queue now. A program, such as a login or
+//! a service, is identified by the *SIDs* of its processes, which are the ids that setsid(2) assigns.
+//!
+//! The mount stores the record in a small local file, its [queue marker](super::queue_marker). If the mount is killed,
+//! the next mount reads the record, and counts the kill as one more loss for those writers. [`losses`](super::losses)
+//! has the rules for programs after a loss.
 
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
@@ -10,9 +13,9 @@ use keelfs_fs::Ino;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Beyond so many losses, the oldest ones are merged.
+/// If a record has more losses than this, its two oldest losses are merged.
 const LOSSES_MAX: usize = 16;
-/// Beyond so many SIDs with changes, all programs count as having some.
+/// If a set of writers would have more SIDs than this, it counts as including every program.
 const WRITERS_MAX: usize = 256;
 
 /// The content of a queue marker, as JSON. The format must stay readable: the next mount may be of another release.
@@ -30,10 +33,10 @@ pub struct Loss {
     pub at: Ticks,
     /// The programs that had changes in the queue.
     pub writers: Writers,
-    /// The inodes with lost changes. `None`: any.
+    /// The inodes with lost changes. `None`: they are unknown, as for a merged loss or a loss of an earlier mount.
     #[serde(skip)]
     pub inodes: Option<BTreeSet<Ino>>,
-    /// No process of the writers is left, so nobody needs to look for them again.
+    /// No process of the writers is left, so the mount need not search `/proc` for them again when it reports them.
     #[serde(skip)]
     pub have_writers_ended: bool,
 }
@@ -54,8 +57,9 @@ impl Writers {
     pub fn of<'a>(programs: impl Iterator<Item = &'a Program>) -> Writers {
         let mut writers = Writers::default();
         for program in programs {
-            let includes_all = program.first_process().is_none();
-            writers.add(Writers { sids: program.sids().collect(), cgroups: [program.cgroup].into(), includes_all });
+            let is_unidentified = program.first_process().is_none();
+            let sids = program.sids().collect();
+            writers.add(Writers { sids, cgroups: [program.cgroup].into(), includes_all: is_unidentified });
         }
         writers
     }
@@ -83,27 +87,33 @@ impl Loss {
         Loss { at, writers, inodes, have_writers_ended: false }
     }
 
-    /// Whether this program may have lost changes of its own.
+    /// Whether this program may have lost changes of its own: it is one of the writers, and existed at the loss.
     pub fn may_have_hit(&self, program: &Program) -> bool {
         program.may_have_run(self.at, |sid| self.writers.includes(sid))
     }
 
     /// Whether this inode is known to have lost changes.
-    pub fn has_changed(&self, ino: Ino) -> bool {
+    pub fn has_lost_changes_of(&self, ino: Ino) -> bool {
         self.inodes.as_ref().is_some_and(|inodes| inodes.contains(&ino))
     }
 
-    /// Whether this loss fails a sync of the inode by a program that has lost nothing itself. Such a program may sync
-    /// on behalf of a writer.
+    /// Whether a sync of this inode must fail for a program that has lost nothing itself. Such a program may sync on
+    /// behalf of a writer, and a success would tell the writer that its changes are durable.
     pub fn fails_sync(&self, program: &Program, ino: Ino, is_directory: bool) -> bool {
-        if !program.may_have_run(self.at, |_| true) {
+        let is_older_than_loss = program.may_have_run(self.at, |_any_sid| true);
+        if !is_older_than_loss {
             return false;
         }
+        if self.has_lost_changes_of(ino) {
+            return true;
+        }
+
         // A service in another cgroup than all writers has nothing to do with them.
         let Writers { cgroups, includes_all, .. } = &self.writers;
         let is_unrelated = program.is_service && !includes_all && !cgroups.contains(&program.cgroup);
+        // The sync of any directory may be meant for the lost changes. So may any sync, if their inodes are unknown.
         let may_cover_lost_changes = is_directory || self.inodes.is_none();
-        (!is_unrelated && may_cover_lost_changes) || self.has_changed(ino)
+        !is_unrelated && may_cover_lost_changes
     }
 }
 
@@ -112,6 +122,7 @@ impl LossRecord {
         self.losses.push(loss);
         self.losses.sort_by_key(|loss| loss.at);
         if self.losses.len() > LOSSES_MAX {
+            // The merged loss keeps the later time, so it concerns every program that either loss concerned.
             let oldest = self.losses.remove(0);
             let merged = &mut self.losses[0];
             merged.inodes = None;
@@ -120,11 +131,14 @@ impl LossRecord {
         }
     }
 
-    /// Take over the losses in the marker of an earlier mount. Returns who has changes in its queue.
+    /// Add the losses from the text of an earlier mount's marker. Returns the writers with changes in that mount's
+    /// queue.
     pub fn inherit(&mut self, marker: &str) -> Writers {
         // If the marker is damaged, any program may have had changes.
         let damaged = LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
         let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or(damaged);
+
+        // The marker of a mount that still runs is read again and again, so skip the losses that are already known.
         losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
         for loss in losses {
             self.add(loss);
@@ -132,15 +146,15 @@ impl LossRecord {
         writers
     }
 
-    /// Record the loss of an earlier mount that has ended while these writers had changes in its queue.
+    /// An earlier mount has ended. If any `writers` had changes in its queue then, it was killed, so record a loss.
     pub fn add_kill(&mut self, writers: Writers) {
         if !writers.is_empty() {
             tracing::error!(
                 "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
                  made them, and repeat their work"
             );
-            // The loss counts from the start of this process. Programs that have started since then have lost nothing,
-            // and may already wait for this mount.
+            // The time of the kill is unknown, so the start of this mount's process stands in for it. The present time
+            // would be too late: a program may have started since, and already wait for this mount, with nothing lost.
             let at = Process::read(std::process::id()).map_or_else(Ticks::now, |own| own.started);
             self.add(Loss::new(at, writers, None));
         }

@@ -3,18 +3,22 @@
 //! With write-behind, a change returns before the cluster has it. If the mount's session then ends, the change is lost,
 //! and its program must get errors instead of building on it.
 //!
-//! It is not enough to fail the open descriptors. In `cp a b && keelfs sync DIR && rm a`, `sync` may begin after the
-//! loss, and opens nothing that has changed. So the rules are about [programs](crate::callers::program), which include
-//! the shell. Below, "older" means that the program or handle existed at the time of the loss:
+//! It is not enough to fail the open descriptors. In `cp a b && keelfs sync DIR && rm a`, the process of `sync` may
+//! start after the loss, and opens no file that has changed. So the rules are about whole
+//! [programs](crate::callers::program), such as that shell with all its commands. A program is identified by the *SIDs*
+//! of its processes, the ids that setsid(2) assigns. Below, "older" means that the program or the open file existed at
+//! the time of the loss:
 //!
 //! | the caller | fails with `EIO` |
 //! |---|---|
-//! | an older program that had changes in the queue | every change and every sync |
-//! | an older service or container in another cgroup | a sync of an inode with lost changes |
-//! | any other older program, which may sync on behalf of the first | the same, and a sync of any directory |
-//! | a worker of the kernel, as for a loop device | changes and syncs through an older handle of a file with lost changes |
+//! | a *writer*: an older program that had changes in the queue | every change and every sync |
+//! | an older service or container in another cgroup than all writers | a sync of an inode with lost changes |
+//! | any other older program, as it may sync for a writer | a sync of such an inode, or of any directory |
+//! | a worker of the kernel, as for a loop device | changes and syncs through an older open file with lost changes |
 //!
-//! A mount that is killed cannot say what it has lost. So it keeps a [marker](super::queue_marker) for its successor.
+//! A mount that is killed cannot say what it has lost. So each mount keeps its writers and losses in a small local
+//! file, its [marker](super::queue_marker), and reads the markers of the *earlier mounts* at its path. An earlier mount
+//! may even still run and send its queue, after a lazy unmount.
 
 use super::loss_record::{Loss, LossRecord, Writers};
 use super::queue_marker::{ForeignMarker, QueueMarker};
@@ -34,16 +38,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// After this time, the program of a thread is read again. Reading it takes longer than a queued change.
+/// Reading a thread's program from `/proc` takes longer than queueing a change. So the result is reused for this time.
 const FRESH_TIME: Duration = Duration::from_secs(1);
-/// How long the program of a thread is remembered, for a change that waits to be queued.
+/// How long a thread's program stays in memory. The program is read before a change, and is needed again when the
+/// change enters the queue, which may be much later than [`FRESH_TIME`].
 const KEPT_TIME: Duration = Duration::from_secs(30);
-/// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
+/// The time limit for reading `/proc`. A read blocks while the process concerned is in `execve`, and that `execve` may
+/// wait for the very request that reads. Only the limit ends such a deadlock.
 pub const IDENTIFY_TIME: Duration = Duration::from_secs(10);
-/// How often a sync looks whether an earlier mount has sent its queue.
+/// How often a waiting sync checks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
-/// The callers that belong to one remembered program.
+/// The key under which a program is remembered: either all threads with one SID, or a single thread.
 #[derive(PartialEq, Eq, Hash)]
 struct CallerKey {
     sid: u32,
@@ -61,12 +67,14 @@ struct KnownProgram {
 pub struct Losses {
     record: Mutex<LossRecord>,
     marker: QueueMarker,
-    /// The earlier mounts at this path that may still run, after a lazy unmount.
+    /// The markers of the earlier mounts that were still running at the last check.
     earlier: Mutex<Vec<ForeignMarker>>,
     /// The programs of recent callers.
     programs: Mutex<Expiring<CallerKey, KnownProgram>>,
     queued: Mutex<QueuedWriters>,
+    /// What the mount knows of the inodes in the kernel's cache.
     inodes: Arc<KernelInodes>,
+    /// The processes that have got an error, which the mount reports.
     refused: Arc<RefusedProcesses>,
     warnings: Repeated,
 }
@@ -97,6 +105,7 @@ impl Losses {
         refused: Arc<RefusedProcesses>,
     ) -> Option<Arc<Losses>> {
         let mut earlier = ForeignMarker::all(path);
+        // Ignore the mounts of other clusters, unless this cluster was recovered from theirs.
         earlier.retain(|marker| marker.cluster().is_some_and(|cluster| nodes.continues(cluster)));
         if earlier.is_empty() && !writes_behind {
             return None;
@@ -111,27 +120,30 @@ impl Losses {
             refused,
             warnings: Repeated::default(),
         };
-        losses.follow_earlier();
+        losses.import_earlier_markers();
         Some(Arc::new(losses))
     }
 
-    /// Take over what earlier mounts have lost. Returns who has changes in the queues of those that still run.
-    fn follow_earlier(&self) -> Vec<Writers> {
-        let mut queued = Vec::new();
+    /// Read the markers of the earlier mounts, and add their losses to this mount's record. Returns the writers with
+    /// queued changes, for each earlier mount that still runs.
+    fn import_earlier_markers(&self) -> Vec<Writers> {
+        let mut still_queued = Vec::new();
         self.earlier.lock().retain(|marker| {
             let is_running = marker.is_locked();
             let mut record = self.record.lock();
             let writers = marker.read().map(|text| record.inherit(&text)).unwrap_or_default();
             if is_running {
-                queued.push(writers);
+                still_queued.push(writers);
             } else {
+                // That mount has ended, so whatever it still had in its queue is lost. This mount's marker must have
+                // the loss before the old marker is removed.
                 record.add_kill(writers);
                 self.marker.write(&*record);
                 marker.remove();
             }
             is_running
         });
-        queued
+        still_queued
     }
 
     /// Wait until no earlier mount has changes of this thread's program in its queue.
@@ -141,21 +153,26 @@ impl Losses {
         }
         let program = self.program_of(thread).await;
         let includes_program = |writers: &Writers| program.sids().any(|sid| writers.includes(sid));
-        while self.follow_earlier().iter().any(includes_program) {
+        loop {
+            let still_queued = self.import_earlier_markers();
+            if !still_queued.iter().any(includes_program) {
+                return;
+            }
             tokio::time::sleep(EARLIER_POLL).await;
         }
     }
 
-    /// Whether a sync by this thread must fail, even if its own program has lost nothing. The caller limits the wait.
+    /// Whether a sync by this thread must fail, even if its own program has lost nothing. This first waits until the
+    /// earlier mounts have sent or lost the program's changes. That wait has no time limit, so the caller must set one.
     pub async fn fails_sync(&self, thread: u32, ino: Ino, is_directory: bool) -> bool {
         self.await_earlier(thread).await;
         self.refuses(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
     }
 
-    /// Whether this thread is a worker of the kernel, and its handle was `opened` before changes of the inode were
-    /// lost.
+    /// Whether a change or sync must fail by the rule for workers of the kernel: the thread is such a worker, and it
+    /// uses a file that was opened before changes of the inode were lost. `opened` returns when the file was opened.
     pub async fn fails_worker(&self, thread: u32, ino: Ino, opened: impl Fn() -> Option<Ticks>) -> bool {
-        let is_older = |loss: &Loss| loss.has_changed(ino) && opened().is_some_and(|opened| opened <= loss.at);
+        let is_older = |loss: &Loss| loss.has_lost_changes_of(ino) && opened().is_some_and(|opened| opened <= loss.at);
         let has_older_handle = self.record.lock().losses.iter().any(is_older);
         has_older_handle && self.program_of(thread).await.is_kernel_worker()
     }
@@ -163,8 +180,9 @@ impl Losses {
     /// Whether any loss `concerns` the program of this thread. If so, the refusal is recorded and logged.
     async fn refuses(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
         let program = self.program_of(thread).await;
-        self.follow_earlier();
-        if !self.record.lock().losses.iter().any(|loss| concerns(loss, &program)) {
+        self.import_earlier_markers();
+        let is_concerned = self.record.lock().losses.iter().any(|loss| concerns(loss, &program));
+        if !is_concerned {
             return false;
         }
         let why = match program.first_process() {
@@ -180,9 +198,9 @@ impl Losses {
         true
     }
 
-    /// The first process of each program that has lost changes, and still runs. Blocks as [`Process::read`] does.
+    /// One running process of each program that has lost changes. This reads `/proc`, and so may block.
     pub fn hit_processes(&self) -> Vec<Process> {
-        self.follow_earlier();
+        self.import_earlier_markers();
         let losses: Vec<Loss> =
             self.record.lock().losses.iter().filter(|loss| !loss.have_writers_ended).cloned().collect();
         let mut hit = Vec::new();
@@ -196,6 +214,7 @@ impl Losses {
         hit
     }
 
+    /// Mark a loss in the record, so that its writers are not searched for again. `loss` is a copy of that loss.
     fn note_writers_ended(&self, loss: &Loss) {
         for known in &mut self.record.lock().losses {
             if known.at == loss.at && known.writers == loss.writers {
@@ -204,7 +223,7 @@ impl Losses {
         }
     }
 
-    /// The program of this thread, as it was last read.
+    /// The program of this thread, if it is remembered. It may be under both kinds of key; the newer reading counts.
     fn known_program(&self, thread: u32) -> Option<KnownProgram> {
         let sid = proc::sid_of(thread);
         let programs = self.programs.lock();
@@ -233,6 +252,7 @@ impl Losses {
         program
     }
 
+    /// Copy the present writers to the record, and the record to the marker.
     fn store_writers(&self, queued: &QueuedWriters) {
         let mut record = self.record.lock();
         record.writers = Writers::of(queued.writers.values().map(|writer| &*writer.program));
@@ -240,9 +260,10 @@ impl Losses {
     }
 }
 
-/// The first process of each program that the loss names. Blocks as [`Process::read`] does.
+/// For each running process of the loss's writers, the process with which its program began. If that first process has
+/// exited, the running process stands in for it. This reads `/proc`, and so may block.
 fn running_writers(loss: &Loss) -> Vec<Process> {
-    // The SID 0 stands for unknown ones.
+    // `sid_of` returns 0 if it cannot find out the SID, so 0 identifies no writer.
     let is_named = |sid| sid != 0 && loss.writers.sids.contains(&sid);
     let members = proc::processes().filter(|pid| is_named(proc::sid_of(*pid))).filter_map(Process::read);
     let mut writers = Vec::new();
@@ -257,8 +278,10 @@ fn running_writers(loss: &Loss) -> Vec<Process> {
     writers
 }
 
+/// The proxy reports here what happens to its queue, and asks before each change whether the caller has lost changes.
 impl Programs for Losses {
     fn note_queued(&self, thread: u32) {
+        // `has_lost` has read the program before the change. If it is not remembered, the writer is unidentified.
         let program = self.known_program(thread).map(|known| known.program).unwrap_or_default();
         let sid = program.sids().next();
         let mut queued = self.queued.lock();
@@ -276,6 +299,7 @@ impl Programs for Losses {
         self.note_durable_except(0);
     }
 
+    /// All changes are durable except the `latest` ones. Programs without one of those changes are no longer writers.
     fn note_durable_except(&self, latest: usize) {
         let mut queued = self.queued.lock();
         let writers_before = queued.writers.len();
@@ -286,10 +310,14 @@ impl Programs for Losses {
         }
     }
 
+    /// The queue was given up, with changes of the inodes `changed`. `borrowed` are all inodes that were delegated to
+    /// this mount.
     fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]) {
+        // The attributes of these inodes may now go back to older values, which the mount must pass on to the kernel.
         for ino in borrowed {
             self.inodes.with(*ino, |inode| inode.note_lost_changes());
         }
+
         self.queued.lock().writers.clear();
         let mut record = self.record.lock();
         let writers = std::mem::take(&mut record.writers);
@@ -297,6 +325,7 @@ impl Programs for Losses {
         self.marker.write(&*record);
     }
 
+    /// The mount ends with an empty queue. Its marker stays only if it has losses, which the next mount must know.
     fn note_closed(&self) {
         if self.record.lock().losses.is_empty() {
             self.marker.remove();

@@ -2,8 +2,8 @@
 //!
 //! Locks and the queue of write-behind end with the mount's session, but the programs keep running. For example, a
 //! partition ends the session, and a program on another machine takes the lock. The former holder here does not know
-//! that, and would overwrite the new holder's work once the network is back. So the mount *fences* it: its changes
-//! fail.
+//! that, and would overwrite the new holder's work once the network is back. So the mount *fences* the former holder:
+//! all its changes fail. A lock is *lost* if it belongs to another session than the *live* one, which is open now.
 //!
 //! This module keeps the records. [`operations::fencing`](crate::operations::fencing) applies them to requests.
 //!
@@ -37,9 +37,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The records of one mount. The mutex of `holders` is taken before those of `locks` and `open_files`.
+/// The records of one mount. To avoid a deadlock, a thread takes the mutex of `holders` before those of `locks` and
+/// `open_files`.
 pub struct Fencing {
     proxy: Proxy,
+    /// The mount's lock table, which says which locks are held or being released.
     locks: Arc<LockTable>,
     holders: Holders,
     open_files: OpenFiles,
@@ -60,7 +62,8 @@ impl Fencing {
         Fencing { proxy, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refused }
     }
 
-    /// `Some`: this mount writes behind, or an earlier one at its path has.
+    /// The programs that have lost queued changes. `None`: neither this mount nor an earlier one at its path writes
+    /// behind.
     pub fn losses(&self) -> Option<&Arc<Losses>> {
         self.losses.as_ref()
     }
@@ -69,13 +72,15 @@ impl Fencing {
         &self.open_files
     }
 
-    /// This thread gets a new handle, for an `open(2)` with these flags.
+    /// Record that the thread `tid` has opened a file with these `open(2)` flags. `handle` identifies the open file.
     pub fn note_open(&self, ino: Ino, handle: u64, tid: u32, flags: i32) {
         self.open_files.opened(ino, handle, tid, flags, self.proxy.live_session());
     }
 
-    /// The process `locker` has got a lock, which the lock table already has.
+    /// Record that the process `locker` has got a lock. Call this after the lock is entered in the lock table.
     pub fn add_holder(&self, ino: Ino, requester: Requester, locker: u32) {
+        // A `flock` belongs to the open file, so the process that has opened the file relies on it too. A shell opens
+        // the file, for example, and leaves the locking to flock(1). An `fcntl` lock belongs to the locker alone.
         let opener = match requester.owner {
             LockOwner::Flock(_) => self.open_files.opener(ino, requester.handle),
             LockOwner::Posix(_) => None,
@@ -83,11 +88,15 @@ impl Fencing {
         self.holders.add(LocalHolder { ino, requester, locker, opener, since: Ticks::now() });
     }
 
-    /// Remove the holders whose locks on this file are released. If a lock was lost, their files stay fenced.
+    /// Remove the holders whose locks on this file are completely released.
+    ///
+    /// A holder whose lock was lost may still have unwritten data, in mapped pages or in its own buffers. So before the
+    /// holder is removed, its pages and open files are marked as fenced.
     pub fn remove_former_holders(&self, ino: Ino) {
         let is_done = |holder: &LocalHolder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
         self.holders.remove(ino, is_done, |holder| {
-            if holder.requester.session != self.proxy.live_session() {
+            let was_lost = holder.requester.session != self.proxy.live_session();
+            if was_lost {
                 self.open_files.fence_pages(&holder);
                 self.open_files.fence_handles(&holder);
             }
@@ -98,7 +107,7 @@ impl Fencing {
         !self.holders.is_empty()
     }
 
-    /// The holders in all sessions before this one.
+    /// The holders of lost locks: those in all sessions before the `live` one.
     pub fn lost_holders(&self, live: SessionId) -> Vec<LocalHolder> {
         self.holders.lost(live)
     }
@@ -108,8 +117,13 @@ impl Fencing {
         self.holders.lockers(ino)
     }
 
-    /// Whether this process has inherited the holder's lock: the lock has outlived those who took it, and the process
-    /// has the file open without a newer lock. Only the `refresher` can list a process's descriptors of a file.
+    /// Whether the process of this `lineage` has inherited the holder's lock with a descriptor, as a daemon does from
+    /// the parent that has forked it. Three things must be true:
+    ///
+    /// * The lock is still held, although the holder's own processes have ended.
+    /// * The process has no newer lock on the file, in the `live` session.
+    /// * The process has the file open. The `refresher`, a helper thread of the mount, can look that up in `/proc`.
+    ///   Without a refresher, the answer is no.
     pub fn has_inherited_lock(
         &self,
         lineage: &Lineage,
@@ -127,21 +141,21 @@ impl Fencing {
         !has_newer_lock && refresher.find(process.pid, holder.ino).is_some()
     }
 
-    /// This thread gets an error because of a loss.
+    /// Record that this thread gets an error because of a loss, so that the mount reports its process.
     pub fn note_harm(&self, tid: u32, harm: Harm) {
         if let Some(pid) = proc::process_of(tid) {
             self.refused.note(pid, harm);
         }
     }
 
-    /// The running processes that have lost a lock or changes, in the order of their ids. Blocks as [`Process::read`]
-    /// does.
+    /// The running processes that have lost a lock or changes, in the order of their ids. This reads `/proc`, which
+    /// blocks while one of the processes is in `execve`.
     pub fn hit_processes(&self) -> Vec<(Process, Harm)> {
         let holders = self.holders_of_lost_locks();
         let refused = self.refused.processes();
         let writers = self.losses.as_ref().map(|losses| losses.hit_processes()).unwrap_or_default();
 
-        // If a process is found twice, the later harm replaces the earlier one.
+        // A process may be in several lists. It is reported once, with the harm of the last loop that inserts it.
         let mut by_id = BTreeMap::new();
         for (process, harm) in refused {
             by_id.insert(process.pid, (process, harm));
@@ -155,13 +169,15 @@ impl Fencing {
         by_id.into_values().collect()
     }
 
+    /// The running processes that have mapped fenced pages, or that still hold a lost lock. Processes that have only
+    /// inherited a lock are missing: the mount learns of them only when it refuses one of their calls.
     fn holders_of_lost_locks(&self) -> Vec<Process> {
         let mappers = self.open_files.fenced_mappers();
         let mut found: Vec<Process> =
             mappers.iter().filter_map(|mapper| Process::still_running(mapper.pid, mapper.started)).collect();
+
         let mut lost = self.holders.lost(self.proxy.live_session());
         lost.retain(|holder| self.locks.holds(holder.ino, holder.requester));
-        // Processes that have only inherited a descriptor are known only once they are refused.
         found.extend(lost.iter().flat_map(LocalHolder::running));
         found
     }

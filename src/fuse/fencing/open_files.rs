@@ -1,9 +1,14 @@
-//! Who has opened each open file, and who may have stored in its pages.
+//! Who has opened each open file, and who may have written to it through a memory mapping.
 //!
-//! A process that has lost a lock must change nothing, not even through a memory mapping. But the kernel reports no
-//! `mmap`, and a page that it writes back names no process. A store needs a handle for reading and writing, though, and
-//! a page that was read. So the *mappers* of such a handle are its opener and the threads that read pages through it.
-//! They are identified at the first page, because they may have ended before the write-back.
+//! A process that has lost a lock must change nothing. So the mount *fences* the process's *handles* (FUSE's numbers
+//! for open files): changes through them fail. It also fences the pages that the process has mapped: it refuses them
+//! when the kernel writes them back.
+//!
+//! But the kernel reports no `mmap`, and a write-back names no process, so the mount must infer who has mapped a file.
+//! To write to a mapping, a process needs a handle for both reading and writing, and the kernel must first have read
+//! the page from the mount. So the possible *mappers* of such a handle are the process that has opened it, and the
+//! threads that read pages through it. The mount looks them up in `/proc` as soon as a page is read, because they may
+//! have ended by the time of the write-back.
 
 use super::holders::LocalHolder;
 use crate::callers::lineage::Lineage;
@@ -14,7 +19,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-/// Further threads that use one handle are not recorded.
+/// At most this many mappers are recorded for one handle.
 const MAPPERS_MAX: usize = 64;
 
 /// The open files of the mount, by inode and handle.
@@ -22,18 +27,22 @@ const MAPPERS_MAX: usize = 64;
 pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
 
 struct OpenFile {
-    /// The process that has opened the file; not the thread, which may end before the file is closed. `None`: it cannot
-    /// be identified. For a read-only handle this is the thread after all, which saves reading `/proc`.
+    /// The id of the process that has opened the file. `None`: it cannot be identified.
+    ///
+    /// A request names only the thread, which may end before the file is closed, so the mount looks up the process in
+    /// `/proc`. For a read-only handle it saves that cost, and stores the id of the thread.
     opener: Option<u32>,
     opened: Opening,
     /// The file is open for reading and writing, as a writable shared mapping needs.
     allows_stores: bool,
-    /// The mappers, by the id of their thread.
+    /// The process of each mapper with its ancestors, by the id of the mapper's thread.
     mappers: HashMap<u32, Lineage>,
-    /// A mapper has lost a lock. This outlasts the unlock, as the dirty pages do.
+    /// A mapper has lost a lock. This stays set after the mapper unlocks, because its dirty pages stay too.
     has_fenced_pages: bool,
-    /// The opener has lost a lock. This outlasts the unlock too: a library flushes its buffer when it closes the file.
+    /// The opener has lost a lock. This stays set after the opener unlocks, because a library may still write its
+    /// buffer when it closes the file.
     is_fenced: bool,
+    /// A write-back of the file's pages has failed while this handle was open.
     has_failed_write_back: bool,
 }
 
@@ -46,7 +55,8 @@ pub struct Opening {
 }
 
 impl OpenFile {
-    /// Whether this holder may have opened the file, no later than in the session of its lock.
+    /// Whether this handle may belong to the holder of a lock: one of the holder's processes may have opened it, in the
+    /// session of the lock or in an earlier one. A handle from a later session was opened after the lock was lost.
     fn belongs_to(&self, holder: &LocalHolder) -> bool {
         let is_of_holder = self.opener.is_none_or(|opener| holder.pids().any(|pid| pid == opener));
         self.opened.session <= holder.requester.session && is_of_holder
@@ -61,6 +71,7 @@ pub struct Mapper {
 }
 
 impl OpenFiles {
+    /// Record a new handle, which the thread `tid` has opened with these `open(2)` flags.
     pub fn opened(&self, ino: Ino, handle: u64, tid: u32, flags: i32, session: SessionId) {
         let allows_stores = flags & libc::O_ACCMODE == libc::O_RDWR;
         let is_read_only = flags & libc::O_ACCMODE == libc::O_RDONLY;
@@ -96,15 +107,16 @@ impl OpenFiles {
         self.0.lock().get(&(ino, handle)).map(|file| file.opened)
     }
 
-    /// The mappers of a file that are not recorded yet. `reader`: who reads pages now.
+    /// The mappers that the mount must still look up and [add](OpenFiles::add_mapper), when pages of this file are
+    /// read. They may be the openers of the file's handles, and the `reader` of the pages, if it is known.
     pub fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
             if file.allows_stores && file.mappers.len() < MAPPERS_MAX {
                 let opener = file.opener.map(|tid| Mapper { handle, tid });
-                let reader = reader.filter(|reader| reader.handle == handle && Some(*reader) != opener);
-                let both = reader.into_iter().chain(opener);
-                unknown.extend(both.filter(|mapper| !file.mappers.contains_key(&mapper.tid)));
+                let other_reader = reader.filter(|reader| reader.handle == handle && Some(*reader) != opener);
+                let mappers = other_reader.into_iter().chain(opener);
+                unknown.extend(mappers.filter(|mapper| !file.mappers.contains_key(&mapper.tid)));
             }
         }
         unknown
@@ -127,7 +139,8 @@ impl OpenFiles {
         }
     }
 
-    /// Whether this handle is fenced, or belongs to one of the `lost` holders, whose handles are not marked yet.
+    /// Whether changes through this handle must fail. [`OpenFiles::fence_handles`] marks a handle only once the lost
+    /// lock is released. Until then its holder is in `lost`, so the handle is checked against these holders too.
     pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };
@@ -137,8 +150,9 @@ impl OpenFiles {
     /// Fence the pages of all files that this holder of a lost lock has mapped.
     pub fn fence_pages(&self, holder: &LocalHolder) {
         for ((_, handle), file) in self.0.lock().iter_mut() {
-            let has_the_lock = *handle == holder.requester.handle;
-            file.has_fenced_pages |= file.mappers.values().any(|mapper| has_the_lock || holder.includes(mapper));
+            // If the lock was taken through this very handle, all mappers of the handle rely on the lock.
+            let is_locking_handle = *handle == holder.requester.handle;
+            file.has_fenced_pages |= file.mappers.values().any(|mapper| is_locking_handle || holder.includes(mapper));
         }
     }
 
@@ -149,12 +163,14 @@ impl OpenFiles {
         mappers.filter_map(Lineage::process).cloned().collect()
     }
 
-    /// All handles of a file share its pages, so one fenced handle is enough.
+    /// Whether the write-back of this file's pages must fail. All handles of a file share its pages, so one handle with
+    /// fenced pages is enough.
     pub fn has_fenced_pages(&self, ino: Ino) -> bool {
         self.0.lock().range(handles_of(ino)).any(|(_, file)| file.has_fenced_pages)
     }
 }
 
+/// The range of keys that has all handles of this inode.
 fn handles_of(ino: Ino) -> RangeInclusive<(Ino, u64)> {
     (ino, 0)..=(ino, u64::MAX)
 }

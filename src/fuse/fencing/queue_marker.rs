@@ -3,10 +3,14 @@
 //! With write-behind, a mount queues changes in its memory. If it is killed, they are lost, and it cannot tell anybody.
 //! So the marker always names the programs with queued changes, and the next mount makes their calls fail.
 //!
-//! A marker is `/run/keelfs-UID/HASH.CLUSTER.TIME@BOOT`, where `HASH` is that of the mount point. The file is usually
-//! in memory, so writing it takes a microsecond. Its name has the id of the boot, because the marker must end with the
-//! programs, also where `/run` is on a disk. A mount locks its marker to show that it still runs, as it may beside its
-//! successor after a lazy unmount.
+//! A marker is `/run/keelfs-UID/HASH.CLUSTER.TIME@BOOT`. `HASH` is a hash of the mount point, `CLUSTER` is the id of
+//! the cluster, and `TIME` is the start of the mount. `/run` is usually in memory, so a write takes a microsecond.
+//!
+//! After a reboot, the programs that a marker names have all ended. But the marker survives if `/run` is on a disk. So
+//! its name ends with `BOOT`, the id of the boot, and a marker of another boot is removed.
+//!
+//! After a lazy unmount, a mount may still run beside its successor. So each mount holds a lock on its marker, from
+//! which the successor can tell a running mount from a killed one.
 
 use keelfs_base::proc::boot_id;
 use rustix::process::geteuid;
@@ -44,10 +48,11 @@ impl QueueMarker {
         QueueMarker(created)
     }
 
-    /// Replace the content. Only the first line counts, so one write is enough, without a truncation.
-    pub fn write(&self, marker: &impl Serialize) {
+    /// Replace the content with one line of JSON. The rest of a longer, older line may remain behind it. Readers take
+    /// only the first line, so one write is enough, without a truncation.
+    pub fn write(&self, content: &impl Serialize) {
         let Some((file, path)) = &self.0 else { return };
-        let mut line = serde_json::to_vec(marker).unwrap_or_default();
+        let mut line = serde_json::to_vec(content).unwrap_or_default();
         line.push(b'\n');
         if let Err(error) = file.write_all_at(&line, 0) {
             tracing::warn!("cannot write {}: {error}", path.display());
@@ -62,11 +67,13 @@ impl QueueMarker {
 }
 
 impl ForeignMarker {
-    /// The markers of all mounts at this path. Notes of earlier boots are removed.
+    /// The markers of all mounts at this path. Markers of earlier boots are removed, and not returned.
     pub fn all(mount_point: &Path) -> Vec<ForeignMarker> {
         let prefix = prefix(mount_point);
         let directories = BASE_DIRECTORIES.iter().map(|base| directory_in(Path::new(base))).filter(|path| is_own(path));
-        let entries = directories.flat_map(std::fs::read_dir).flatten().flatten();
+        // Directories and entries that cannot be read are skipped.
+        let listings = directories.filter_map(|directory| std::fs::read_dir(directory).ok());
+        let entries = listings.flat_map(|listing| listing.filter_map(Result::ok));
         let markers = entries.filter(|entry| entry.file_name().as_bytes().starts_with(prefix.as_bytes()));
         let (current, outdated): (Vec<_>, Vec<_>) =
             markers.map(|entry| ForeignMarker(entry.path())).partition(ForeignMarker::is_of_this_boot);
@@ -80,24 +87,25 @@ impl ForeignMarker {
         if let Some((_, boot)) = self.0.to_string_lossy().rsplit_once(BOOT_MARK) {
             return boot == boot_id();
         }
-        // Earlier releases name no boot, so the age of the file must tell. That depends on the clock, so the marker of
-        // a running mount counts whatever its age.
-        let age = self.0.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.elapsed().ok());
+        // The markers of earlier releases have no boot in their name. Such a marker is of this boot if it was written
+        // since the boot. A change of the clock can falsify that, so a locked marker counts whatever its age.
+        let modified = self.0.metadata().and_then(|file| file.modified()).ok();
+        let age = modified.and_then(|time| time.elapsed().ok());
         self.is_locked() || age.is_none_or(|age| age <= keelfs_proxy::since_boot())
     }
 
-    /// The cluster of its mount.
+    /// The id of the cluster that the marker's mount uses: the part `CLUSTER` of the name.
     pub fn cluster(&self) -> Option<u128> {
         let digits = self.0.file_name()?.to_str()?.split('.').nth(1)?;
         u128::from_str_radix(digits, 16).ok()
     }
 
-    /// Whether its mount still runs.
+    /// Whether the marker's mount still runs, and so holds its lock.
     pub fn is_locked(&self) -> bool {
         File::open(&self.0).is_ok_and(|file| file.try_lock_shared().is_err())
     }
 
-    /// `None`: the marker is empty or removed.
+    /// The content, which is the first line of the file. `None`: the marker is empty or removed.
     pub fn read(&self) -> Option<String> {
         let text = std::fs::read_to_string(&self.0).ok()?;
         text.lines().next().filter(|line| !line.is_empty()).map(String::from)
@@ -122,6 +130,7 @@ fn is_own(directory: &Path) -> bool {
     directory.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
 }
 
+/// Create and lock a marker in this user's directory below `base`.
 fn create_in(base: &Path, name: &str) -> io::Result<(File, PathBuf)> {
     let directory = directory_in(base);
     DirBuilder::new().mode(0o700).recursive(true).create(&directory)?;
@@ -131,7 +140,7 @@ fn create_in(base: &Path, name: &str) -> io::Result<(File, PathBuf)> {
     let path = directory.join(name);
     let file = File::create_new(&path)?;
     file.lock()?;
-    // This allocates the first page, so a usual marker fits even if the file system is full later.
+    // Allocate the first page of the file now, so that the usual content still fits if the file system becomes full.
     file.write_all_at(b"\n", 0)?;
     Ok((file, path))
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A process that gets no further error for so long has recovered by itself.
+/// A process that gets no further error for this time counts as recovered, and is no longer reported.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 /// The latest error of each process, by its id.
@@ -17,6 +17,7 @@ pub struct RefusedProcesses(Mutex<HashMap<u32, Refused>>);
 
 #[derive(Clone, Copy)]
 struct Refused {
+    /// What the process has lost.
     harm: Harm,
     /// When the error happened. A process that has started later has only reused the id.
     at: Ticks,
@@ -37,11 +38,19 @@ impl RefusedProcesses {
         }
     }
 
-    /// The processes that still run, and have not recovered. Blocks as [`Process::read`] does.
+    /// The processes that still run, and have not recovered. This reads `/proc`, which blocks while one of the
+    /// processes is in `execve`.
     pub fn processes(&self) -> Vec<(Process, Harm)> {
         self.0.lock().retain(|_, refused| refused.until > Instant::now());
+
+        // Work on a copy, so that the mutex is free while `/proc` blocks.
         let all = self.0.lock().clone();
-        let running = |(pid, refused): (u32, Refused)| Some((Process::still_running(pid, refused.at)?, refused.harm));
-        all.into_iter().filter_map(running).collect()
+        let mut running = Vec::new();
+        for (pid, refused) in all {
+            if let Some(process) = Process::still_running(pid, refused.at) {
+                running.push((process, refused.harm));
+            }
+        }
+        running
     }
 }
