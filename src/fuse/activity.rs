@@ -1,8 +1,8 @@
 //! Counts what a mount does, for monitoring: requests of the kernel by type, and those that failed because of the
 //! cluster.
 //!
-//! Absent: requests that the kernel answers by itself, and those that the mount answers without any work, as `fsync`
-//! and `release`.
+//! Two kinds of calls are not counted: those that the kernel answers by itself, and those that the mount answers
+//! without starting a task, such as `release`.
 
 use crate::abi::wire;
 use fuser::{Errno, Request};
@@ -11,7 +11,8 @@ use keelfs_proxy::{Proxy, WriteBehindStatus};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-/// The types of requests by their number in the kernel (linux/fuse.h). Types without a name are not reported.
+/// The names of the types of requests. The index is the kernel's number of the type (linux/fuse.h). A type with an
+/// empty name is not reported.
 const OPERATIONS: &[&str] = &[
     "",
     "lookup",
@@ -68,23 +69,27 @@ const OPERATIONS: &[&str] = &[
     "statx",
 ];
 const RENAME: u32 = 12;
-/// A rename with flags.
+/// A rename with flags, which is counted as a [`RENAME`].
 const RENAME2: u32 = 45;
 
-/// Errors that show a problem of the cluster: without a majority, queries fail with the first one and changes with the
-/// second.
+/// The errors that show a problem of the cluster, with their names. Without a majority, queries fail with `ETIMEDOUT`,
+/// and changes with `EROFS`.
 const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::EROFS, "EROFS"), (Errno::EIO, "EIO")];
 
 /// The counters of one mount.
 pub struct Activity {
+    /// A histogram of durations for each of the [`OPERATIONS`].
     requests: Timings,
+    /// A count for each of the [`FAILURES`].
     failures: [AtomicU64; FAILURES.len()],
+    /// The source of the counters of write-behind. `None` only in the default value, which belongs to no mount.
     proxy: Option<Proxy>,
 }
 
 /// A request in progress.
 #[derive(Clone, Copy)]
 pub struct Begun {
+    /// An index into [`OPERATIONS`].
     operation: usize,
     at: Instant,
 }
@@ -116,9 +121,9 @@ impl Activity {
     pub fn end<T>(&self, begun: Begun, outcome: &Result<T, Errno>) {
         self.requests.record(begun.operation, begun.at.elapsed());
         if let Err(errno) = outcome
-            && let Some(failure) = FAILURES.iter().position(|(failure, _)| failure == errno)
+            && let Some(position) = FAILURES.iter().position(|(failure, _)| failure == errno)
         {
-            self.failures[failure].fetch_add(1, Relaxed);
+            self.failures[position].fetch_add(1, Relaxed);
         }
     }
 

@@ -1,8 +1,17 @@
-//! The negotiation with the kernel, and the tasks that serve its requests.
+//! The [`Adapter`] connects the FUSE library fuser to the mount. It negotiates with the kernel, and runs each request
+//! in a task.
 //!
-//! A handler ([`requests`](super::requests)) runs on an event loop of fuser. It must not panic and must not wait for
-//! the cluster. While the event loops read no requests, `df` hangs, and no process can close a file or end. So a
-//! handler waits only at [`FUSE_REQUESTS_MAX`], which bounds the memory.
+//! fuser has a few threads, its *event loops*, which read the kernel's requests, and call a *handler*
+//! ([`requests`](super::requests)) for each. While all event loops are blocked, `df` hangs, and no process can close a
+//! file or end. So a handler must not panic, and must not wait for the cluster: it passes its work to [`Adapter::run`]
+//! or a variant of it. The only wait there is when [`FUSE_REQUESTS_MAX`] requests are in flight, which bounds the
+//! mount's memory.
+//!
+//! Two mount options matter here:
+//!
+//! * With `hard`, calls have no deadline, and so wait through an *outage*, during which the majority is lost.
+//! * With `notify`, a child of the mount, the *replay process*, repeats the changes of other mounts as system calls, so
+//!   that the kernel raises inotify events. Its requests must change nothing.
 
 use super::abi::polling::Polling;
 use super::abi::start::start;
@@ -46,8 +55,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// * WRITEBACK_CACHE: every mount must see a write when it returns.
 /// * DO_READDIRPLUS: the kernel caches no names of files, so it would look each of them up again.
 /// * CACHE_SYMLINKS: links could be stale.
-/// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does
-///   when it sends a separate one, so truncated bytes could return.
+/// * ATOMIC_O_TRUNC: with it, the kernel would truncate as a part of `open`, and could write mapped pages back
+///   meanwhile, so truncated bytes could return. Without it, the kernel sends a separate truncation, and holds the
+///   pages back until that is done.
 /// * SETXATTR_EXT: fuser 0.21 cannot parse the extended requests.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
 /// * ABORT_ERROR: fuser would report the normal end of the mount as an error.
@@ -65,10 +75,11 @@ const CAPABILITIES: [InitFlags; 10] = [
     // For mappings and sendfile, which use the page cache.
     InitFlags::FUSE_AUTO_INVAL_DATA,
     ACCESS_LISTS,
-    // A default access list replaces the umask, so the command that creates an inode needs both.
+    // The kernel sends the mode and the umask separately. A directory's default ACL replaces the umask, so only the
+    // command that creates an inode can tell whether the umask applies.
     InitFlags::FUSE_DONT_MASK,
 ];
-/// The kernel enforces access lists.
+/// With this capability, the kernel enforces ACLs.
 const ACCESS_LISTS: InitFlags = InitFlags::FUSE_POSIX_ACL;
 /// Without these, the kernels of two machines could grant the same lock.
 const REQUIRED: InitFlags = InitFlags::FUSE_POSIX_LOCKS.union(InitFlags::FUSE_FLOCK_LOCKS);
@@ -78,20 +89,21 @@ const BACKGROUND_MAX: u16 = 128;
 pub const NO_DATA: usize = 0;
 /// The size of a listing in bytes, as it counts for the limit of requests in flight.
 const LISTING_BYTES: usize = 32 << 10;
-/// How long the service manager waits once an outage is known. That is enough for the last known attributes of a mount
-/// point.
+/// How long a call of the service manager (systemd or init) waits during an outage. That is long enough for a `stat` of
+/// the mount point, which the mount answers with the last known attributes after three seconds.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The mount as fuser sees it. [`requests`](super::requests) implements fuser's trait `Filesystem` for this type.
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
-    /// The mount point, if the options are `ro` and `notify`.
+    /// The mount point, if the adapter may have to [refuse changes itself](Adapter::is_read_only).
     read_only_at: Option<PathBuf>,
+    /// Decides whether an event loop polls for its next request instead of sleeping.
     pub polling: Polling,
-    /// `None`: the process does more than serve this mount.
+    /// The limit on the memory of the whole process. `None`: the process does more than serve this mount.
     pub memory_limit: Option<MemoryLimit>,
     write_bytes_max: u32,
-    /// Access lists are supported only if the kernel enforces them.
+    /// ACLs are supported only if the kernel enforces them.
     supports_acls: bool,
     /// The permits for requests in flight. A request with much data takes several.
     in_flight: Arc<Semaphore>,
@@ -127,9 +139,12 @@ impl Adapter {
             tracing::error!("this kernel does not pass locks to FUSE file systems: upgrade to Linux 3.1 or later");
             return Err(std::io::Error::from_raw_os_error(libc::EPROTONOSUPPORT));
         }
+
+        // Since Linux 6.18, the mount can ask the kernel to forget unused inodes.
         if config.kernel_abi() >= PRUNES_SINCE {
             self.mounted.files.handles().set_forgets_on_request();
         }
+        // Before Linux 6.6, a file that is open for direct IO cannot have a shared mapping, which SQLite needs.
         if !config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
             self.mounted.locks.indexes().set_maps_only_cached_files();
         }
@@ -140,6 +155,7 @@ impl Adapter {
                  Linux 4.9 or later"
             );
         }
+
         // If a value is too large, the error contains the largest possible one.
         if let Err(largest) = config.set_max_write(self.write_bytes_max) {
             let _ = config.set_max_write(largest);
@@ -159,9 +175,10 @@ impl Adapter {
         }
     }
 
-    /// The context of a request that has just arrived.
+    /// Record that a request has arrived, and create its context: the caller and the deadline.
     fn call(&self, request: &Request) -> Call {
-        // A request also tells the kernel's caches that its thread is done with its previous reply.
+        // The mount tracks which directories and names the kernel has cached, and needs to know when a thread has
+        // processed a reply. The thread's next request proves that, unless the kernel sends the request asynchronously.
         self.mounted.kernel.directory_nodes().note_request(request.pid(), wire::node(request));
         if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
@@ -178,8 +195,8 @@ impl Adapter {
         }
     }
 
-    /// How long a call of this thread waits for the cluster. `hard` does not apply to the service manager, which must
-    /// remain able to start the node, and to shut down.
+    /// How long a call of this thread waits for the cluster. With the option `hard`, which makes `outage` a `Some`,
+    /// there is no limit. The service manager is an exception: it must remain able to start the node, and to shut down.
     fn timeout(&self, tid: u32) -> Duration {
         match &self.mounted.outage {
             Some(_) if !proc::is_service_manager(tid) => FOREVER,
@@ -188,15 +205,17 @@ impl Adapter {
         }
     }
 
-    /// A future for the task of a read, which waits until the mount may fetch so many more bytes.
+    /// A future that waits until a read of this many bytes fits into the limit on all bytes that reads are fetching.
+    /// The task of the read awaits it, and holds the permit until the read is done.
     pub fn turn_to_read(&self, bytes: u32) -> impl Future<Output = Result<OwnedSemaphorePermit, Errno>> + use<> {
-        // Each read costs some memory, and a small read may fetch more than its range.
+        // A small read counts as larger than it is: each read costs some memory, and may fetch more than its range.
         let counted = bytes.clamp(FUSE_REQUEST_DATA_BYTES as u32, BODY_BYTES_MAX as u32);
         let acquired = self.read_bytes.clone().acquire_many_owned(counted);
         async { acquired.await.map_err(|_| Errno::EIO) }
     }
 
-    /// Wait until another request with this amount of data may be in flight, at most until the deadline of the request.
+    /// Block the event loop until a request with this amount of data fits into the limit of requests in flight. Fails
+    /// at the deadline of the request, or if its caller is killed.
     fn admit(&self, call: &Call, data_bytes: usize) -> Result<OwnedSemaphorePermit, Errno> {
         let permits = 1 + (data_bytes.min(BODY_BYTES_MAX) / FUSE_REQUEST_DATA_BYTES) as u32;
         if let Ok(permit) = self.in_flight.clone().try_acquire_many_owned(permits) {
@@ -206,7 +225,7 @@ impl Adapter {
         self.mounted.runtime.block_on(waiting::bounded(call.tid, call.deadline, acquired))
     }
 
-    /// Whether the request is one of the [replay process](super::replay).
+    /// Whether the request comes from the [replay process](super::replay).
     pub fn is_replay(&self, request: &Request) -> bool {
         self.mounted.replay.is_replay(request.pid())
     }
@@ -236,9 +255,11 @@ impl Adapter {
         self.run(request, data_bytes, reply, work);
     }
 
-    /// Whether the adapter must refuse changes itself, which the kernel usually does. With `ro` and `notify`, only the
-    /// mount is read-only and not its file system, so a bind mount may be writable. That lasts until the mount itself
-    /// is remounted as `rw`.
+    /// Whether the adapter must refuse changes itself.
+    ///
+    /// On a mount with `ro`, the kernel usually refuses them. But with `notify`, the file system behind the mount stays
+    /// writable for the replay process, so a program could make changes through a writable bind mount. The adapter
+    /// refuses those, unless the original mount has been remounted as `rw`.
     pub fn is_read_only(&self) -> bool {
         let Some(point) = &self.read_only_at else { return false };
         let is_own = |entry: &MountEntry| entry.path == *point && entry.device_numbers() == self.mounted.device;
@@ -255,6 +276,7 @@ impl Adapter {
         self.run_any(request, NO_DATA, reply, |call| work(Replayed::new(call)));
     }
 
+    /// The part of [`Adapter::run`] that is the same for every caller, including the replay process.
     fn run_any<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -271,9 +293,10 @@ impl Adapter {
         let mounted = self.mounted.clone();
         let begun = Begun::new(request, call.arrived);
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
-        // Dropped after the reply, to record for the cached names that it was sent.
+        // The mount must know when a reply that affects a cached name has been sent. Dropping this guard records that.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
-        // Boxed: each future around it would otherwise hold a copy.
+        // `waits_for` tells the proxy for which caller the work runs. The work is boxed, because each future that wraps
+        // it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
         self.start(request, async move {
             let outcome = waiting::bounded(tid, deadline, mounted.watch_for_outage(work)).await;
@@ -284,7 +307,8 @@ impl Adapter {
         });
     }
 
-    /// Begin a task on this thread, and then do what is due before the thread reads its next request.
+    /// Poll a task once on this event loop, and leave the rest of it to the runtime. Before the event loop reads its
+    /// next request, it then checks the memory of the process, and may poll for that request.
     fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
         let is_answered = start(&self.mounted.runtime, Box::pin(task));
         if let Some(memory_limit) = &self.memory_limit {
@@ -293,9 +317,9 @@ impl Adapter {
         self.polling.after_request(request.pid(), is_answered);
     }
 
-    /// As [`Adapter::run`], for pages that the kernel writes back. The program that stored in them has continued and
-    /// cannot retry, so there is no practical deadline. These requests do not count for the limit of requests in
-    /// flight; the kernel sends at most [`BACKGROUND_MAX`] of them at a time.
+    /// As [`Adapter::run`], for dirty pages of a mapping that the kernel writes back. The program that has changed the
+    /// pages has continued and cannot retry, so there is no practical deadline. These requests do not count for the
+    /// limit of requests in flight; the kernel sends at most [`BACKGROUND_MAX`] of them at a time.
     pub fn run_write_back<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -320,9 +344,9 @@ impl Adapter {
         };
         let begun = Begun::new(request, call.arrived);
         self.start(request, async move {
-            let filled = Box::pin(call.list(call.ino(directory), handle, offset, &mut reply));
-            let filled = call.mounted.watch_for_outage(filled);
-            let outcome = waiting::bounded(call.tid, call.deadline, filled).await;
+            let work = Box::pin(call.list(call.ino(directory), handle, offset, &mut reply));
+            let watched = call.mounted.watch_for_outage(work);
+            let outcome = waiting::bounded(call.tid, call.deadline, watched).await;
             call.mounted.activity.end(begun, &outcome);
             match outcome {
                 Ok(()) => reply.ok(),
@@ -335,11 +359,12 @@ impl Adapter {
     /// As [`Adapter::run`], for a request to lock or unlock.
     pub fn lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
         if !lock.wait {
+            // Nothing interrupts a request that does not wait, so its signal is never set.
             return self.run(request, NO_DATA, reply, |call| async move { call.lock(lock, &Signal::new()).await });
         }
 
-        // Waits may last long, so they have their own limit. Otherwise they could block the request that would end
-        // them.
+        // A wait for a lock may last long, so such waits have their own limit. If they counted as requests in flight,
+        // they could use up that limit, and block the unlock that would end them.
         let id = request.request_id();
         let signal = Arc::new(Signal::new());
         let waits = self.lock_waits.clone();

@@ -1,7 +1,9 @@
-//! Keeps the process of a mount within the memory that the manual promises: 1.25 times `memory=`, plus 128 MiB.
+//! Keeps the process of a mount within the memory that the manual promises: 1.25 times the mount option `memory=`, plus
+//! 128 MiB.
 //!
-//! The cache counts its answers, but the process holds more. After a program has read many small files and then a large
-//! one, the large file fills the cache, and these parts remain:
+//! The proxy's cache limits the size of the answers that it stores to `memory=`, but the process holds more than these
+//! answers. Suppose that a program reads many small files and then a large one. The large file fills the cache, and the
+//! process still has:
 //!
 //! * the gaps that the small answers have left in the heap, in which no piece of a large file fits;
 //! * the cache's table, which never shrinks;
@@ -24,10 +26,12 @@ const FIXED_BYTES: u64 = 80 << 20;
 const INODE_BYTES: u64 = 700;
 /// The cache shrinks by at least `memory=` divided by this number at a time.
 const SHRINK_STEPS: u64 = 32;
+/// The least time between two measurements of the process.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(5);
-/// How often a cache that was shrunk may grow again.
+/// A cache that was shrunk may grow again only this long after its limit was last set.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Adjusts the limit of the cache to the memory that the process uses.
 pub struct MemoryLimit {
     /// The mount option `memory`.
     cache_bytes_max: u64,
@@ -37,8 +41,9 @@ pub struct MemoryLimit {
 struct LimitState {
     /// The present limit of the cache.
     cache_bytes: u64,
-    /// When the process was last measured, and when the limit of the cache was last set.
+    /// When the process was last measured.
     measured: Instant,
+    /// When `cache_bytes` was last set.
     adjusted: Instant,
 }
 
@@ -49,9 +54,10 @@ impl MemoryLimit {
         MemoryLimit { cache_bytes_max, state: Mutex::new(state) }
     }
 
-    /// Shrink or grow the cache, if that is due. Call this after each request, on a thread that runs no tasks. No timer
-    /// is needed, because an idle mount does not grow.
+    /// Shrink or grow the cache, if that is due. Call this after each request; no timer is needed, because an idle
+    /// mount does not grow. The call may block, so make it on a thread that the runtime's tasks do not need.
     pub fn enforce(&self, mounted: &Mounted) {
+        // If the mutex is taken, another thread is doing this work already.
         let Some(mut state) = self.state.try_lock() else { return };
         let now = Instant::now();
         if now < state.measured + MEASURE_INTERVAL {
@@ -59,20 +65,23 @@ impl MemoryLimit {
         }
         state.measured = now;
 
-        let limit = self.limit(mounted);
+        let limit = self.process_bytes_max(mounted);
         let must_shrink = state.cache_bytes > self.cache_bytes_min() && resident_bytes() > limit;
         let may_grow = state.cache_bytes < self.cache_bytes_max && now >= state.adjusted + REVIEW_INTERVAL;
         if !must_shrink && !may_grow {
             return;
         }
 
+        // Return the free pages before measuring again, so that they do not count against the cache.
         return_free_pages();
-        let fitting = self.fitting(state.cache_bytes, limit);
+        let fitting = self.fitting_cache_bytes(state.cache_bytes, limit);
         if must_shrink {
-            // Busy readers take the pages of their buffers again at once. Only a smaller cache ends that cycle.
-            let largest = state.cache_bytes - self.cache_bytes_max / SHRINK_STEPS;
-            state.cache_bytes = fitting.min(largest).max(self.cache_bytes_min());
+            // Shrink by one step even if returning the pages was enough. Programs that keep reading would make the
+            // mount take those pages again at once, and reach the limit again and again.
+            let one_step_smaller = state.cache_bytes - self.cache_bytes_max / SHRINK_STEPS;
+            state.cache_bytes = fitting.min(one_step_smaller).max(self.cache_bytes_min());
             mounted.proxy.resize_cache(state.cache_bytes);
+            // Also return the pages of the answers that the cache has just evicted.
             return_free_pages();
         } else {
             state.cache_bytes = fitting.max(state.cache_bytes).min(self.cache_bytes_max);
@@ -81,18 +90,22 @@ impl MemoryLimit {
         state.adjusted = now;
     }
 
-    /// The most memory that the process may have. Before Linux 6.18, the kernel may know any number of inodes, and no
-    /// size of the cache could make up for them. So their memory is added to the limit.
-    fn limit(&self, mounted: &Mounted) -> u64 {
+    /// The most memory that the process may have.
+    ///
+    /// Before Linux 6.18, the mount cannot ask the kernel to forget inodes, so the kernel may know any number of them.
+    /// No shrinking of the cache could make up for their records. So the memory for the inodes beyond the intended
+    /// number is added to the limit.
+    fn process_bytes_max(&self, mounted: &Mounted) -> u64 {
         let excess_inodes = mounted.files.handles().excess_inodes() as u64;
         let beside_cache = self.cache_bytes_max / 4 + FIXED_BYTES + excess_inodes * INODE_BYTES;
         self.cache_bytes_max.saturating_add(beside_cache)
     }
 
-    /// The size of the cache with which the process stays well below the limit. Without that distance, each further
-    /// read would reach the limit again.
-    fn fitting(&self, cache_bytes: u64, limit: u64) -> u64 {
+    /// The size of the cache with which the process stays an eighth of `memory=` below its `limit`. Without that
+    /// distance, each further read would reach the limit again.
+    fn fitting_cache_bytes(&self, cache_bytes: u64, limit: u64) -> u64 {
         let target = limit - self.cache_bytes_max / 8;
+        // The present size, plus what the process is below the target, or minus what it is above.
         cache_bytes.saturating_add(target).saturating_sub(resident_bytes())
     }
 
@@ -102,7 +115,8 @@ impl MemoryLimit {
     }
 }
 
-/// The resident memory of this process, without mapped files. 0: there is no `/proc`.
+/// The resident memory of this process, without mapped files. Without `/proc` the result is 0, so the cache never
+/// shrinks.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: Vec<u64> = statm.split_whitespace().flat_map(str::parse).collect();
@@ -110,7 +124,7 @@ fn resident_bytes() -> u64 {
     resident.saturating_sub(of_files) * page_bytes() as u64
 }
 
-/// glibc returns freed memory by itself only at the top of a heap.
+/// Return the free pages of the heap to the system. By itself, glibc does that only at the top of a heap.
 fn return_free_pages() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the call has no preconditions.

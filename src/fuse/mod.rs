@@ -12,25 +12,26 @@
 //! | 2 | `callers` | who has sent a request, and to which program the caller belongs |
 //! | 3 | `abi` | the kernel's types and numbers |
 //! | 4 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
-//! | 5 | `files` `locks` `outage` `activity` | files in use; their locks; the last known answers for `hard`; metrics |
+//! | 5 | `files` `locks` `outage` `activity` | files in use; their locks; answers while the majority is lost; metrics |
 //! | 6 | `fencing` | who has lost a lock or queued changes |
 //! | 7 | `mounted` `operations` | the state that all requests share; what the requests do |
 //! | 8 | `replay` `memory` | inotify for the changes of other mounts; the limit on the memory of the process |
 //! | 9 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //! | 10 | `running` `start` | a mount from its start to its end |
 //!
-//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The proxy
-//! keeps answers in memory under a lease. For a moment, the kernel caches attributes, and the names that are in use.
-//! Files are opened for direct IO, so a `read` is one request to this process, and atomic.
-//! With the mount option `pages`, files that are open only for reading use the kernel's page cache instead, and the
-//! kernel makes sure before each `read` that it has current attributes.
+//! Every operation sees all changes that completed before it, on any mount (rule V1 in SEMANTICS.md). That limits what
+//! may be cached:
 //!
-//! Mappings, executed programs, and on most kernels `sendfile`, use the page cache. They show changes of other mounts
-//! as of the last open or attribute request. The mount does not drop these pages when another mount writes, because the
-//! write would then wait for the reads of all programs. [`files::overlay`] names further costs.
+//! * The proxy keeps answers in memory only under a lease.
+//! * The kernel caches attributes, and the names that are in use, for a fraction of a second.
+//! * Files are opened for direct IO, which bypasses the kernel's page cache. So a `read` is one request to this
+//!   process, and is atomic. With the mount option `pages`, files that are open only for reading use the page cache,
+//!   and the kernel makes sure before each `read` that it has current attributes.
 //!
-//! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`abi::wire`] reads it from the
-//! kernel's bytes.
+//! Mappings, executed programs, and on most kernels `sendfile`, always use the page cache, and are an exception to the
+//! rule. They show the changes of other mounts only as of the last open or request for attributes. The mount does not
+//! drop these pages when another mount writes, because the write would then wait for the reads of all programs.
+//! [`files::overlay`] describes what else mappings cost.
 //!
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.21.
 

@@ -1,4 +1,4 @@
-//! What all requests of one mount share. Each subject keeps its state in its own module.
+//! The state that all requests of one mount share. Each part of it is defined in the module that works with it.
 
 use crate::activity::Activity;
 use crate::callers::replay::ReplayState;
@@ -20,26 +20,35 @@ use std::sync::Arc;
 pub struct Mounted {
     pub proxy: Proxy,
     pub runtime: tokio::runtime::Handle,
-    /// As at the start. A remount changes flags such as `ro` only in the kernel.
+    /// The options with which the mount has started. A remount changes flags such as `ro` only in the kernel.
     pub options: MountOptions,
-    /// The major and minor number of the mount.
+    /// The major and minor device number of the mount. `None`: the kernel's table of mounts did not show them.
     pub device: Option<(u32, u32)>,
+    /// The directory of the tree that is mounted.
     pub root: Arc<Root>,
 
+    /// What the kernel has in its caches, and the means to invalidate it.
     pub kernel: KernelCache,
+    /// The files that the kernel knows or has open.
     pub files: Files,
+    /// The locks that programs hold or request through this mount.
     pub locks: Arc<LockTable>,
+    /// The programs that have lost a lock or queued changes.
     pub fencing: Fencing,
-    /// `Some`: the mount option `hard`.
+    /// Whether the majority is lost. `None` without the mount option `hard`, with which calls wait for a majority.
     pub outage: Option<Arc<Outage>>,
+    /// The state of the helper process that raises inotify events for the changes of other mounts.
     pub replay: ReplayState,
 
+    /// Counters for monitoring.
     pub activity: Arc<Activity>,
+    /// Logs warnings, and limits how often the same warning is repeated.
     pub warnings: Repeated,
 }
 
 impl Mounted {
-    /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
+    /// The inode of the tree for a number that the kernel has sent. The two numbers are usually equal. But the kernel
+    /// calls the root of every mount `INodeNo::ROOT`, and it may know a moved directory by a second number.
     pub fn ino(&self, number: INodeNo) -> Ino {
         if number == INodeNo::ROOT { self.root.ino() } else { inode_of(number) }
     }

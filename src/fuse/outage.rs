@@ -1,7 +1,13 @@
-//! Whether a mount with the option `hard` has lost the majority, and what the mount has last known.
+//! Detects an *outage*, the time during which a mount cannot reach a majority of the nodes, and keeps the answers that
+//! the mount gives meanwhile.
 //!
-//! During such an *outage*, calls wait. But `df` must still answer, so the mount remembers the attributes of its root
-//! and the capacity. [`operations::waiting`](crate::operations::waiting) uses these records.
+//! With the mount option `hard`, calls wait until an outage is over. But `df` must still answer, and so must `ls -l` of
+//! the directory above the mount point. So the mount remembers the capacity, and the attributes of its root. During an
+//! outage, [`operations::waiting`](crate::operations::waiting) replies with these *last known* answers.
+//!
+//! The kernel also checks permissions by those attributes, although the permissions may have changed. So a thread that
+//! gets the last known attributes of a directory is marked as *unchecked* there. At the thread's next lookup or listing
+//! in that directory, the mount checks the permissions again, once the majority is back.
 
 use crate::kernel_cache::expiring::Expiring;
 use bytes::Bytes;
@@ -16,34 +22,38 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The capacity is remembered for so many inodes. It differs below quotas.
+/// The capacity is remembered by inode, because it differs below a quota. This is the limit on the number of inodes.
 const CAPACITIES_MAX: usize = 1024;
-/// How long a thread may wait between a check of permissions and its lookup. The kernel may need an access list first.
+/// How long a thread stays marked as unchecked. The time is long, because the thread may wait through the whole outage
+/// before its lookup arrives: the kernel may first need an ACL, which needs the majority.
 const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// Requests of one thread that follow each other so closely belong to one command, such as `df`.
+/// If a thread sends a request within this time after a last known answer, both belong to one run of a tool like `df`.
 const COMMAND_TIME: Duration = Duration::from_secs(1);
 
 /// A question about the extended attributes of the root.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RootXattr {
+    /// The list of all names.
     Names,
+    /// The value of the attribute with this name.
     Value(&'static str),
 }
 
 /// Detects outages, and keeps the last known answers.
 pub struct Outage {
     mount_point: PathBuf,
-    /// Whether the majority is lost now.
+    /// Whether there is an outage now.
     is_on: watch::Sender<bool>,
-    /// Held by the one task that asks for the majority.
+    /// Held by the task that finds out whether there is a majority, so that only one such task runs.
     probing: Arc<tokio::sync::Mutex<()>>,
     /// The attributes of the root at the start of the mount, in case the kernel has never asked for them.
     first_root: OnceLock<Attributes>,
     root_xattrs: Mutex<HashMap<RootXattr, Result<Bytes, Errno>>>,
+    /// The answers to `statfs`: the capacity of the disks, and the used space with the quota.
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
-    /// By directory and thread: the kernel may have permitted the thread's search by the last known permissions.
+    /// The marks of the unchecked threads, by directory and thread id.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
-    /// The threads that have just got a last known answer.
+    /// The threads that have got a last known answer within [`COMMAND_TIME`].
     answered: Mutex<Expiring<u32, ()>>,
 }
 
@@ -61,18 +71,20 @@ impl Outage {
         })
     }
 
-    /// A call takes long. Find out whether the majority is lost, and if so, when it is back.
+    /// Call this when a request takes long. It starts a task that finds out whether the majority is lost, and if so,
+    /// keeps asking until the majority is back.
     pub fn suspect(self: &Arc<Self>, proxy: &Proxy) {
         let Ok(probing) = self.probing.clone().try_lock_owned() else { return };
         let outage = Arc::downgrade(self);
         let proxy = proxy.clone();
         tokio::spawn(async move {
-            let begun = Instant::now();
+            let suspected_at = Instant::now();
             loop {
+                // Any query would do: only a majority can confirm its answer.
                 let answer = proxy.confirmed_query(Query::Usage, Instant::now() + OUTAGE_TIME).await;
                 let is_on = answer == Err(Failure::NoMajority);
                 let Some(outage) = outage.upgrade() else { break };
-                outage.set(is_on, begun);
+                outage.set(is_on, suspected_at);
                 if !is_on {
                     break;
                 }
@@ -81,14 +93,17 @@ impl Outage {
         });
     }
 
-    fn set(&self, is_on: bool, begun: Instant) {
+    /// Record whether there is an outage, and log its beginning and its end.
+    fn set(&self, is_on: bool, suspected_at: Instant) {
         let path = self.mount_point.display();
         let was_on = self.is_on.send_replace(is_on);
         match (was_on, is_on) {
             (false, true) => tracing::warn!(
                 "the mount at {path} waits for a majority of the nodes, and so do its programs; `keelfs status` says more"
             ),
-            (true, false) => tracing::warn!("the mount at {path} continues after {} s", begun.elapsed().as_secs()),
+            (true, false) => {
+                tracing::warn!("the mount at {path} continues after {} s", suspected_at.elapsed().as_secs())
+            }
             _ => {}
         }
     }
@@ -99,10 +114,12 @@ impl Outage {
 
     /// Wait until there is an outage.
     pub async fn begun(&self) {
-        // The sender is a part of `self`, so it is not dropped meanwhile.
+        // This fails only if the sender is dropped, which cannot happen while `self` is borrowed.
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
     }
 
+    /// Record that this thread has got a last known answer. A tool such as `df` makes several calls, and only the first
+    /// of them waits a while for a current answer.
     pub fn note_answered(&self, tid: u32) {
         self.answered.lock().insert(tid, (), Instant::now() + COMMAND_TIME);
     }
@@ -119,6 +136,7 @@ impl Outage {
         self.first_root.get().copied()
     }
 
+    /// Remember an answer about the root's extended attributes. "No such attribute" is an answer; other errors are not.
     pub fn note_root_xattr(&self, asked: RootXattr, answer: &Result<Bytes, Errno>) {
         if matches!(answer, Ok(_) | Err(Errno::NO_XATTR)) {
             self.root_xattrs.lock().insert(asked, answer.clone());
@@ -140,8 +158,8 @@ impl Outage {
         self.capacities.lock().get(&ino).copied()
     }
 
-    /// Record that this thread gets the last known permissions of a directory, so that they are checked again later.
-    /// `false`: there is no space for the record.
+    /// Mark this thread as unchecked in a directory. `false`: there is no space for the mark, so the thread must not
+    /// get the last known attributes.
     pub fn note_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().insert((directory, tid), (), Instant::now() + UNCHECKED_TIME)
     }
@@ -150,6 +168,7 @@ impl Outage {
         self.unchecked.lock().get(&(directory, tid)).is_some()
     }
 
+    /// Remove the thread's mark. Returns whether it had one.
     pub fn take_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().remove(&(directory, tid)).is_some()
     }

@@ -1,4 +1,4 @@
-//! Released paths of items that now belong to other modules.
+//! Earlier paths of items that are now in the crate `base`, kept for programs that use the library.
 
 pub mod cgroup {
     pub use keelfs_base::cgroup::{all_of, container_id, of};

@@ -1,8 +1,10 @@
 //! Turns the result of an operation into a reply to the kernel.
 //!
-//! fuser has one type for each kind of reply, and [`Respond`] is one trait for all of them. A reply also tells the
-//! kernel what it may cache: for how long it may keep attributes and names, and whether an open file uses the page
-//! cache.
+//! The FUSE library fuser has one type for each kind of reply, and [`Respond`] is one trait for all of them.
+//!
+//! A reply also tells the kernel what it may cache: for how long it may keep attributes and names, and whether an open
+//! file uses the page cache, or bypasses it with *direct IO*. The reply to an open gives the kernel a *handle*, the
+//! number by which later requests name the open file. The mount keeps a few flags in the highest bits of that number.
 
 use super::abi::translate::{GENERATION, NO_INODE, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::files::handles::OpenGuard;
@@ -23,16 +25,16 @@ use keelfs_fs::{Answer, Attributes, FileKind, Ino, LockHolder, Query, Space};
 use keelfs_proxy::Capacity;
 use std::time::Duration;
 
-/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). Direct IO: a read from cached
-/// pages is not atomic. Parallel writes: the cluster orders them, so the kernel need not.
+/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). They use direct IO, because a read
+/// from cached pages is not atomic. The kernel may send their writes in parallel, because the cluster orders them.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 /// How long the kernel may cache attributes in a snapshot. They never change, but the snapshot may be deleted.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 /// The unit of `statfs(2)`, in bytes.
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
-/// The target and message that fuser 0.21 logs as an error if the kernel no longer knows the request of a reply. This
-/// is normal after the caller was killed, so the log suppresses it.
+/// If the kernel no longer knows the request of a reply, fuser 0.21 logs an error. That is normal after the caller was
+/// killed, so keelfs filters the line out of its log. Returns the target and the message of that line.
 pub fn log_of_killed_caller() -> (&'static str, String) {
     let unknown = std::io::Error::from_raw_os_error(libc::ENOENT);
     ("fuser::reply", format!("Failed to send FUSE reply: {unknown}"))
@@ -40,33 +42,45 @@ pub fn log_of_killed_caller() -> (&'static str, String) {
 
 /// A reply that is sent once. If it is dropped instead, for example by a panic, fuser replies with `EIO`.
 pub trait Respond: Send + 'static {
+    /// The result of the operation, from which the reply is made.
     type With: Send;
     fn respond(self, outcome: Result<Self::With, Errno>, mounted: &Mounted);
 }
 
 impl Mounted {
-    /// Send a reply with attributes. `send` gets the time for which the kernel may cache them as the answer to `query`.
+    /// Decide for how long the kernel may cache the `reported` attributes, which answer `query`. Then call `send` with
+    /// that time, to send the reply.
     fn send_with_time(&self, query: &Query, reported: &Reported, send: impl FnOnce(Duration)) {
         let Reported { attributes, caller } = reported;
         let ino = attributes.ino;
 
-        // The kernel may cache only attributes that it certainly has already: settled or steady ones.
-        let mut is_certain = false;
+        // The kernel may silently discard the attributes in a reply, and keep older ones. So it may cache only
+        // attributes that it certainly has already. They are *settled* if it has had all of them for a while, and
+        // *steady* if it has had all but the times. The kernel may cache nothing about a directory that is moving, or
+        // that it knows by several numbers.
+        let mut kernel_has_them = false;
         if self.kernel.directory_nodes().has_one_stable_node(ino) {
+            // Before any request for attributes but a lookup, the kernel drops its cached ACLs of the inode.
             let drops_acls = !matches!(query, Query::Lookup { .. });
             let is_settled = self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller));
-            is_certain = is_settled == Some(true) || self.is_steady(attributes, *caller);
+            kernel_has_them = is_settled == Some(true) || self.is_steady(attributes, *caller);
         }
+
+        // An *alias* is the kernel's number for an inode in a snapshot, or for a directory `.snapshots`. Only the
+        // latter can change.
         if let Some(alias) = self.files.handles().alias(ino) {
             return send(if alias.is_snapshots_directory() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
 
-        // The kernel must ask before it reads cached pages of a locked file, so that a handle fails once it has lost
-        // its locks.
+        // Two kinds of inodes need a request each time. If a locked file is read from cached pages, only that request
+        // lets the read fail once the lock is lost. And if the mount's root is a subdirectory of the tree, the request
+        // makes the mount check whether another directory has taken its path.
         let is_locked_with_pages = || self.uses_page_cache(ino) && self.locks.is_locked(ino);
-        let may_cache = is_certain && !is_locked_with_pages() && !self.root.is_followed(ino);
+        let may_cache = kernel_has_them && !is_locked_with_pages() && !self.root.is_followed(ino);
 
-        // The proxy's cache is held until the reply is sent, so that no notification of a change overtakes the reply.
+        // The kernel may cache the attributes only while they are valid in the proxy's cache. `held` blocks
+        // invalidations until the reply is sent. Otherwise an invalidation could reach the kernel before the reply, and
+        // the kernel would then cache outdated attributes.
         let held = if may_cache { self.proxy.hold_attributes(ino) } else { None };
         let time = match held.as_ref().and_then(|held| held.validity(query, attributes)) {
             Some(validity) => self.kernel.grant_attributes(ino, &validity),
@@ -75,13 +89,17 @@ impl Mounted {
         send(time);
     }
 
-    /// Whether the kernel may cache attributes that have not settled.
+    /// Whether the attributes are steady: the kernel certainly has the newest mode, owner, link count and size. It
+    /// decides nothing by the times, so it may then cache the attributes although the times keep changing.
     fn is_steady(&self, attributes: &Attributes, caller: Caller) -> bool {
         let ino = attributes.ino;
-        // The replay process changes the kernel's copy, and the mount must see the threads that read changing pages.
+        // With `notify`, the system calls by which the mount raises inotify events change the kernel's attributes. And
+        // if a changing file is read from the page cache, the mount learns of the readers only from their requests.
         if self.options.notify || (attributes.kind == FileKind::File && self.uses_page_cache(ino)) {
             return false;
         }
+
+        // No attribute shows whether the kernel's copy of an ACL is current, so the inode must be known to have no ACL.
         let xattrs = self.proxy.cached(&Query::ListXattrs { ino });
         let lacks_acl = matches!(xattrs, Some(Ok(Answer::Bytes(names))) if !lists_acl(&names));
         lacks_acl && self.kernel.inodes().with(ino, |inode| inode.is_steady(attributes, caller)) == Some(true)
@@ -92,16 +110,19 @@ impl Mounted {
         self.options.pages || self.locks.indexes().needs_page_cache(ino)
     }
 
-    /// The handle and the flags in the reply to a program that opens a file with these `open(2)` flags.
+    /// The handle and the flags for the reply to a program that opens a file with these `open(2)` flags. `open` counts
+    /// the file as open, and supplies the handle.
     fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
+        // If the flags say that `execve` opens the file, count it as a running program.
         self.files.handles().begin_run(ino, flags);
         let mut handle = open.into_handle().0;
         if flags & libc::O_DSYNC != 0 {
             handle |= SYNCS;
         }
 
-        // Before Linux 6.6, SQLite can map its index only without direct IO. It uses none of these flags. Through the
-        // page cache, the kernel would split an append.
+        // Before Linux 6.6, SQLite can map its `-shm` file only if the file is open without direct IO. An open with one
+        // of these flags is not SQLite's, and keeps direct IO: through the page cache, the kernel would split an
+        // append.
         let stays_direct = flags & (libc::O_WRONLY | libc::O_APPEND | libc::O_DIRECT) != 0;
         if !stays_direct && self.locks.indexes().needs_page_cache(ino) {
             return (FileHandle(handle | READS_PAGES), FopenFlags::empty());
@@ -113,21 +134,23 @@ impl Mounted {
         // With the option `pages`, the kernel keeps current pages across opens, and read-only handles read from them.
         let has_current_pages =
             self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
-        let mut kept = FopenFlags::empty();
+        let mut keep_cache = FopenFlags::empty();
         if has_current_pages == Some(true) {
-            // Tell the overlay that the file has pages. It has forgotten them if nobody had the file open.
+            // The overlay keeps writes and mapped pages from undoing each other, so it must know that the file has
+            // pages. It forgets that when the file is closed. Report a page read that ends at once, to tell it again.
             drop(self.files.overlay().page_read_arrived(ino, 0));
-            kept = FopenFlags::FOPEN_KEEP_CACHE;
+            keep_cache = FopenFlags::FOPEN_KEEP_CACHE;
         }
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
-            libc::O_RDONLY => (FileHandle(handle | READS_PAGES), kept),
-            _ => (FileHandle(handle), kept | FILE_FLAGS),
+            libc::O_RDONLY => (FileHandle(handle | READS_PAGES), keep_cache),
+            _ => (FileHandle(handle), keep_cache | FILE_FLAGS),
         }
     }
 }
 
 /// Implement [`Respond`] for a reply of fuser: `respond!(reply type, result type, |reply, result| send it)`. The
-/// closure may take the mount as its second argument. An error is sent as its number.
+/// closure may also have the form `|reply, mounted, result|`. It handles only a success; an error is sent as its
+/// number.
 macro_rules! respond {
     ($reply:ty, $with:ty, |$r:ident, $value:pat_param| $answer:expr) => {
         respond!($reply, $with, |$r, _mounted, $value| $answer);
@@ -162,9 +185,10 @@ respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, t
     reply.opened(handle, reply_flags)
 });
 respond!(ReplyCreate, Created, |reply, mounted, created| {
+    // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    // The option `pages` does not apply to the handle that creates a file.
+    // The handle that creates a file never counts as read-only, so the option `pages` does not apply to it.
     let access = if created.flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
     let kept_flags = created.flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
     let (handle, flags) = mounted.opened(attributes.ino, access | kept_flags, created.open);
@@ -180,7 +204,8 @@ respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
         reply.locked(start, end, kernel_lock_kind(mode), pid)
     }
 });
-// Used space is what files hold. The rest of the log is neither used nor available until it is reclaimed.
+// The used space is what the files hold. The log takes further space on disk, for example for deleted data. That space
+// counts as free, but not as available, until it is reclaimed.
 respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     let blocks = |bytes: u64| bytes / u64::from(STATFS_BLOCK_BYTES);
     let used = blocks(space.usage.bytes);
@@ -188,7 +213,7 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     // Files that share data can add up to more than the size of the disk.
     let disk_blocks = blocks(capacity.total_bytes).max(used.saturating_add(free_on_disk));
 
-    // Below a quota, the quota is the file system.
+    // In a directory with a quota, `df` shows the quota as the size of the file system.
     let (total, free) = match space.bytes {
         Some(quota) => (blocks(quota.limit), blocks(quota.available)),
         None => (disk_blocks, disk_blocks.saturating_sub(used)),
@@ -203,7 +228,8 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     reply.statfs(total, free, available, inodes, free_inodes, STATFS_BLOCK_BYTES, name_bytes, STATFS_BLOCK_BYTES)
 });
 
-/// The reply to `setattr`. The kernel may not cache its attributes, because no notification discards this reply.
+/// The reply to `setattr`. The kernel may not cache its attributes: the kernel accepts this kind of reply even after an
+/// invalidation that is newer, and would then keep outdated attributes.
 pub struct SetattrReply(pub ReplyAttr);
 
 impl Respond for SetattrReply {
@@ -216,9 +242,10 @@ impl Respond for SetattrReply {
     }
 }
 
-/// A reply with an inode, and the route by which the request has reached it.
+/// A reply that gives the kernel an inode at a name, as for a lookup or `mkdir`.
 pub struct EntryReply {
     pub reply: ReplyEntry,
+    /// How the request has reached the inode: by a name in some directory, or as `.` or `..`.
     pub route: Route,
 }
 
@@ -230,41 +257,51 @@ impl Respond for EntryReply {
             Ok(entry) => entry,
             Err(errno) => return reply.error(errno),
         };
+        // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
         lookup.sent();
+
+        // Choose the number by which the kernel will know the inode. Usually that is the inode's own number.
         let mut attr = file_attr(&attributes);
-        // A mount of a subdirectory finds its own root as `..`.
         if attributes.ino == mounted.root.ino() {
+            // A lookup of `..` has found the mounted directory, which the kernel knows by a fixed number.
             attr.ino = INodeNo::ROOT;
         } else if attributes.kind == FileKind::Directory {
+            // If another mount has moved the directory, and the kernel cannot follow, it gets a second number.
             attr.ino = mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller);
         }
+
         let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
         let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);
         match query {
             Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
+            // An entry without a query has attributes that the kernel may not cache.
             None => send(Duration::ZERO),
         }
     }
 }
 
-/// The reply to a lookup. `None`: the kernel may cache that the name does not exist.
+/// The reply to a lookup. The result `Ok(None)` means that the name does not exist, and that the kernel may cache this.
 pub struct LookupReply(pub EntryReply);
 
 impl Respond for LookupReply {
     type With = Option<Entry>;
     fn respond(self, outcome: Result<Option<Entry>, Errno>, mounted: &Mounted) {
-        if let Some(outcome) = outcome.transpose() {
-            return self.0.respond(outcome, mounted);
+        let LookupReply(entry_reply) = self;
+        match outcome {
+            Ok(Some(entry)) => entry_reply.respond(Ok(entry), mounted),
+            Ok(None) => {
+                let name_time = mounted.kernel.name_time();
+                entry_reply.reply.entry_with_ttls(&Duration::ZERO, &name_time, &NO_INODE, GENERATION);
+            }
+            Err(errno) => entry_reply.respond(Err(errno), mounted),
         }
-        let LookupReply(EntryReply { reply, .. }) = self;
-        reply.entry_with_ttls(&Duration::ZERO, &mounted.kernel.name_time(), &NO_INODE, GENERATION);
     }
 }
 
 /// The reply to `opendir`. It has no flags, because the kernel caches no listings.
 pub struct DirectoryReply {
     pub reply: ReplyOpen,
-    /// The node that is opened.
+    /// The kernel's number of the directory.
     pub node: INodeNo,
 }
 
@@ -274,9 +311,12 @@ impl Respond for DirectoryReply {
         match outcome {
             Ok(opened) => {
                 let mut handle = opened.open.into_handle().0;
+                // While the majority is lost, the open may have been permitted by outdated permissions. The flag makes
+                // the mount check them again before it lists the directory.
                 if opened.is_unchecked {
                     handle |= UNCHECKED;
                 }
+                // Another directory may become the mount's root later, so record which one this handle has opened.
                 if self.node == INodeNo::ROOT {
                     mounted.root.note_open(handle, opened.attributes.ino);
                 }
@@ -287,7 +327,8 @@ impl Respond for DirectoryReply {
     }
 }
 
-/// An attribute value for a buffer of `size` bytes. With 0 the caller asks for the length only.
+/// The reply with the value of an extended attribute, or with the list of names, for a buffer of `size` bytes. If
+/// `size` is 0, the caller asks only for the length.
 pub struct XattrReply {
     pub reply: ReplyXattr,
     pub size: u32,

@@ -1,4 +1,4 @@
-//! A mount that is served, and how it ends.
+//! [`Mount`], the handle of a mount whose requests are being served, and the ways to end that mount.
 
 use crate::activity::Activity;
 use crate::adapter::Adapter;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long an unmount waits until no process uses the tree, and how often it checks.
+/// How long an unmount waits until no process uses the mount any more, and how often it checks that.
 const UNMOUNT_TIME: Duration = Duration::from_secs(3);
 const UNMOUNT_POLL: Duration = Duration::from_millis(10);
 
@@ -18,7 +18,8 @@ const UNMOUNT_POLL: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub(crate) struct MountedAt {
     pub path: PathBuf,
-    /// The kernel's device number of the mount. It prevents that a different mount at the same path is unmounted.
+    /// The kernel's device number of the mount, which tells it from another mount at the same path. `None`: this
+    /// process must not unmount anything at the path.
     pub device: Option<String>,
 }
 
@@ -28,10 +29,11 @@ impl MountedAt {
         MountedAt { path, device }
     }
 
-    /// Unmount it, if it is still mounted there.
+    /// Unmount the path, but only if this mount is the uppermost one there.
     pub fn unmount(&self) -> Result<(), MountError> {
         let uppermost = table::mounted_at(&self.path).map(|entry| entry.device);
-        if self.device.is_some() && uppermost == self.device { unmount(&self.path) } else { Ok(()) }
+        let is_this_mount = self.device.is_some() && uppermost == self.device;
+        if is_this_mount { unmount(&self.path) } else { Ok(()) }
     }
 }
 
@@ -45,6 +47,7 @@ pub struct Mount {
 }
 
 impl Mount {
+    /// Start a thread that runs fuser's `event_loops`, which read the kernel's requests until the mount ends.
     pub(crate) fn start(
         at: MountedAt,
         event_loops: fuser::Session<Adapter>,
@@ -67,7 +70,7 @@ impl Mount {
         self.activity.clone()
     }
 
-    /// A handle that lists the processes which this mount refuses after a loss.
+    /// A handle that lists the fenced processes: those whose changes fail because they have lost a lock or changes.
     pub fn fences(&self) -> Fences {
         self.fences.clone()
     }
@@ -77,15 +80,18 @@ impl Mount {
         let mut end = self.end.clone();
         async move {
             match end.wait_for(|end| end.is_some()).await {
+                // `end` is `Some` here.
                 Ok(end) => end.clone().unwrap_or(Ok(())),
                 Err(_) => Err("its thread has panicked".to_owned()),
             }
         }
     }
 
-    /// Unmount, and wait for at most [`UNMOUNT_TIME`] until the mount has ended. If processes still use the tree, it
-    /// disappears from the mount point now and ends with the last of them. Blocks, also on pending requests of the
-    /// kernel: call it from a thread that no task needs.
+    /// Unmount, and wait for at most [`UNMOUNT_TIME`] until the mount has ended. If processes still use the mount, it
+    /// disappears from the mount point now, and ends with the last of these processes.
+    ///
+    /// This blocks, and may wait for requests that the runtime's tasks must answer. So call it from a thread that no
+    /// task needs.
     pub fn unmount(self) -> Result<(), MountError> {
         self.detach()?;
         let until = Instant::now() + UNMOUNT_TIME;
@@ -100,15 +106,15 @@ impl Mount {
         Ok(())
     }
 
-    /// Leave the mount in the kernel's table, where it is dead as soon as this process ends.
+    /// Drop this handle without unmounting. The mount stays in the kernel's table, and is dead once this process ends.
     pub fn abandon(mut self) {
         self.at.device = None;
     }
 
-    /// Unmount it, if it is still mounted there.
+    /// Unmount, unless the mount has ended already. Does not wait for the end.
     fn detach(&self) -> Result<(), MountError> {
-        // After the end, another mount at this path may have the same device number: the kernel assigns the lowest free
-        // one.
+        // After a normal end, the device number no longer identifies this mount. The kernel assigns the lowest free
+        // number, so a new mount at this path may have the same one.
         if matches!(*self.end.borrow(), Some(Ok(()))) {
             return Ok(());
         }

@@ -1,4 +1,9 @@
-//! How a mount begins: first in the kernel, then with all that serves its requests.
+//! How a mount begins, in two steps.
+//!
+//! 1. [`Unserved::mount`] creates the mount in the kernel. That needs no connection to the cluster.
+//! 2. [`Unserved::serve`] builds the state of the mount, and starts the threads and tasks that answer its requests.
+//!
+//! [`fn@mount`] takes both steps at once.
 
 use crate::abi::polling::Polling;
 use crate::activity::Activity;
@@ -31,9 +36,12 @@ use tokio::io::unix::AsyncFd;
 /// Threads that read requests from the kernel.
 const EVENT_LOOPS: usize = 4;
 
-/// Mount the tree at an existing directory. If a dead keelfs mount is there, it is removed first. A live keelfs mount
-/// and a dead mount of another file system are errors. Tasks on `runtime` serve the requests. Blocks until the FUSE
-/// handshake is done: call it from a thread that no task needs.
+/// Mount the tree at an existing directory. Tasks on `runtime` serve the requests.
+///
+/// A mount is *dead* if its process has ended. If a dead keelfs mount is at the directory, it is removed first. A live
+/// keelfs mount and a dead mount of another file system are errors.
+///
+/// Blocks until the FUSE handshake is done, so call it from a thread that no task needs.
 pub fn mount(
     proxy: Proxy,
     runtime: tokio::runtime::Handle,
@@ -47,23 +55,27 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
-    /// The major and minor number of the mount. Unlike the device in `at`, this is also set for another namespace.
+    /// The major and minor device number of the mount. `at` has the device too, but only to unmount, and so only if the
+    /// mount is in this process's mount namespace.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
     /// The device that delivers the kernel's requests; `None` after the mount is served or has ended.
     requests: Option<OwnedFd>,
+    /// The process serves nothing but this mount.
     owns_process: bool,
 }
 
-/// What the thread that mounts finds in the mount's namespace.
+/// The result of mounting, which may happen in another mount namespace.
 struct NewMount {
     requests: OwnedFd,
+    /// The mount's row in the namespace's table of mounts.
     entry: Option<MountEntry>,
     path: PathBuf,
 }
 
 impl Unserved {
-    /// As [`fn@mount`], without serving requests. A mount in another namespace must be unmounted there.
+    /// As [`fn@mount`], without serving requests. The mount is created in this mount `namespace`. If that is not the
+    /// namespace of this process, this process never unmounts it.
     pub fn mount(at: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
         if let Some(why) = kernel::obstacle() {
             return Err(MountError::Refused { why });
@@ -75,7 +87,7 @@ impl Unserved {
             tracing::warn!("{warning}");
         }
 
-        // Opened outside the namespace, which may not have the device.
+        // Open `/dev/fuse` before entering the namespace, which may not have that device.
         let device = mount::device()?;
         let made = namespace.run(|| {
             let path = mount::canonical(at)?;
@@ -84,6 +96,7 @@ impl Unserved {
             let entry = table::mounted_at(&path);
             Ok(NewMount { requests, entry, path })
         });
+        // The outer error is that of entering the namespace, and the inner one that of mounting.
         let NewMount { requests, entry, path } = made.map_err(|error| mount::refused(&error))??;
 
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
@@ -91,16 +104,17 @@ impl Unserved {
         Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false })
     }
 
-    /// This process serves only this mount, so the option `memory` limits the whole process.
+    /// Declare that this process serves only this mount. The option `memory` then limits the whole process.
     #[doc(hidden)]
     pub fn owning_process(mut self) -> Unserved {
         self.owns_process = true;
         self
     }
 
-    /// Wait until it has been unmounted and no process uses it any more. Must be called within a tokio runtime.
+    /// Wait until the mount has been unmounted and no process uses it any more. Must be called within a tokio runtime.
     pub async fn ended(&mut self) -> std::io::Result<()> {
         if let Some(requests) = &self.requests {
+            // The kernel reports the end of the mount as an error condition on the device.
             // SAFETY: the descriptor is borrowed, so it stays open while it is watched.
             let watched = unsafe { AsyncFd::register_with_interest(requests.as_fd(), Interest::ERROR)? };
             watched.ready(Interest::ERROR).await?.retain_ready();
@@ -128,28 +142,37 @@ impl Unserved {
         let Some(requests) = &self.requests else {
             return Err(MountError::Session { why: "it has been unmounted".into() });
         };
-        let device = || requests.try_clone().map_err(failed);
+        let clone_device = || requests.try_clone().map_err(failed);
+
         let root = Arc::new(Root::new(root, mount::root::names(path)));
-        let kernel = KernelCache::new(device()?, self.device_numbers, &root, &self.options);
+        let kernel = KernelCache::new(clone_device()?, self.device_numbers, &root, &self.options);
         let mounted = Arc::new(self.shared_state(proxy, runtime, root, kernel));
         let profile = MountProfile { release: env!("CARGO_PKG_VERSION").into(), options: self.options.summary() };
         mounted.proxy.register_mount(profile);
 
-        let polling = Polling::new(device()?, EVENT_LOOPS);
+        let polling = Polling::new(clone_device()?, EVENT_LOOPS);
         let mut adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, polling);
         adapter.memory_limit = self.owns_process.then(|| MemoryLimit::new(self.options.memory_bytes));
-        // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
-        let event_loops = fuser::Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(failed)?;
+        // `SessionACL::All` turns off fuser's own check of the caller's user. The kernel makes that check already:
+        // without the option `allow_other`, it admits only the user who has mounted.
+        let event_loops =
+            fuser::Session::from_fd(adapter, clone_device()?, SessionACL::All, config()).map_err(failed)?;
         let notifier = event_loops.notifier();
         configure_proxy(&mounted);
-        // The events are followed from before the first request is served, so that no watcher misses one.
+
+        // With `notify`, the follower turns the changes of other mounts into inotify events. It must note its starting
+        // point in the log before the first request is served, so that no watcher misses a change.
         let mut follower = None;
         if self.options.notify {
             follower = Some(mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone())));
         }
 
         let mount = Mount::start(self.at.clone(), event_loops, &mounted).map_err(failed)?;
+        // From here on `mount` is responsible for unmounting, so dropping `self` must not unmount.
         self.requests = None;
+
+        // Start the background work: raise inotify events, fetch the answers that `df` gets if the majority is lost,
+        // and ask the kernel to forget unused inodes.
         if let Some(follower) = follower {
             mounted.runtime.spawn(follower.run(mount.ended()));
         }
@@ -195,35 +218,48 @@ impl Drop for Unserved {
     }
 }
 
-/// Turn on the proxy's cache and its queue, as far as the mount options ask for them.
+/// Turn on the proxy's cache and its queue of write-behind, as far as the mount options ask for them, and give the
+/// proxy its callbacks into the mount.
 fn configure_proxy(mounted: &Arc<Mounted>) {
     let Mounted { proxy, options, .. } = &**mounted;
     let _context = mounted.runtime.enter();
+
+    // Whatever a change invalidates in the proxy's cache must also be invalidated in the kernel's.
     if options.freshness == Freshness::Linearizable {
         proxy.enable_cache(options.memory_bytes, tell_kernel(mounted, KernelCache::invalidate));
     }
+
+    // A node may poll the mounts for their open files. The mount owns the proxy, so callbacks hold it only weakly.
     let weak = Arc::downgrade(mounted);
     let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
+
+    // The mount cannot make the kernel drop a cached name. So another client's change of such a name waits until the
+    // name has expired in the kernel.
     if let Some(names) = mounted.kernel.names().cloned() {
         proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().wait_for_touched())));
     }
+
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
         let inodes = mounted.kernel.inodes().clone();
         let overlay = mounted.files.overlay().clone();
-        // The changes of a file with pages must not be queued. Only its version tells which pages are current, and a
-        // queued change has no version.
+        // The changes of a file with pages in the kernel's page cache must not be queued. Only the file's version tells
+        // which pages are current, and a queued change has no version yet.
         let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
         proxy.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
+        // If the queue is lost, only the programs that `losses` names get errors.
         proxy.tell_programs_apart(losses);
     }
+
+    // With this freshness, reads use the possibly old state of the nearest node, but must see the mount's own changes.
     if options.freshness == Freshness::Nearest {
         proxy.peek_own_changes();
     }
 }
 
-/// A callback for the proxy, which passes the objects of a change on to `tell` while the mount exists.
+/// A callback that the proxy calls with the objects that a change touches (`None`: everything). It passes them on to
+/// `tell`, as long as the mount exists.
 fn tell_kernel(mounted: &Arc<Mounted>, tell: fn(&KernelCache, Option<&[Object]>)) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {
@@ -233,6 +269,7 @@ fn tell_kernel(mounted: &Arc<Mounted>, tell: fn(&KernelCache, Option<&[Object]>)
     })
 }
 
+/// The configuration of fuser: several event loops, each with its own descriptor of the device.
 fn config() -> Config {
     let mut config = Config::default();
     config.n_threads = Some(EVENT_LOOPS);
