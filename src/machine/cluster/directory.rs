@@ -24,6 +24,7 @@ use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+/// The version of the layout of `cluster.toml`.
 const FORMAT: u32 = 1;
 const FILE: &str = "cluster.toml";
 
@@ -95,7 +96,8 @@ impl ClusterDir {
                 "cannot use {}: it has format {format}, this build reads {FORMAT}; use the build that wrote it",
                 file.display()
             ))),
-            // Advise a correction first: a rewritten file would lack what only this file has, such as the option `ro`.
+            // `keelfs cluster start` can write the file again from the nodes' data. But it would then lose what only
+            // this file has, such as the mount option `ro`. So the advice begins with a correction by hand.
             Err(Unusable::Damaged(why)) if !ClusterDir::nodes_in(dir).is_empty() => Err(ExitError::failed(format!(
                 "cannot use {}: {why}. Correct the file, and repeat this command. Or rename the file: `keelfs cluster \
                  start --dir {}` then writes it again, without the places and options of the mounts",
@@ -113,14 +115,15 @@ impl ClusterDir {
         rustix::fs::stat(self.config_file()).is_ok_and(|file| file.st_uid == rustix::process::geteuid().as_raw())
     }
 
-    /// Whether there are nodes, but the file is missing.
+    /// Whether `dir` has the data directories of nodes, but `cluster.toml` is missing.
     pub fn is_lost(dir: &Path) -> bool {
         matches!(dir.join(FILE).try_exists(), Ok(false)) && !ClusterDir::nodes_in(dir).is_empty()
     }
 
     /// The nodes whose data directories are in `dir`, whether or not the file lists them.
     pub fn nodes_in(dir: &Path) -> Vec<NodeId> {
-        let names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+        let names = entries.flatten().map(|entry| entry.file_name());
         let mut nodes: Vec<NodeId> =
             names.filter_map(|name| name.to_str()?.strip_prefix("node-")?.parse().ok()).collect();
         nodes.retain(|node| dir.join(format!("node-{node}")).is_dir());
@@ -152,12 +155,12 @@ impl ClusterDir {
 
     /// A subcommand of `keelfs cluster` for this cluster, which the user can copy into a shell.
     pub fn command(&self, arguments: &str) -> String {
-        // After `scripts/cluster`, the program is not in PATH.
+        // Name the program as it was called, because it may not be in PATH, as when `scripts/cluster` runs it.
         let program = std::env::args_os().next().unwrap_or_else(|| "keelfs".into());
         format!("{} cluster {arguments} --dir {}", shell_word(program.as_ref()), shell_word(&self.dir))
     }
 
-    /// The commands that make all mounts again, with these arguments of `start`.
+    /// The shell commands that stop the cluster and start it with these arguments, and so make all mounts again.
     pub fn remount_command(&self, arguments: &str) -> String {
         format!("{} && {} {arguments}", self.command("stop"), self.command("start"))
     }
@@ -166,7 +169,7 @@ impl ClusterDir {
         self.dir.join(FILE)
     }
 
-    /// Releases up to 0.9.0 have kept an unusable file under this name.
+    /// Where releases up to 0.9.0 have kept a damaged `cluster.toml`. Such a file is deleted with the cluster.
     pub fn damaged_file(&self) -> PathBuf {
         self.dir.join("cluster.toml.damaged")
     }
@@ -223,7 +226,7 @@ impl ClusterDir {
         Ok(())
     }
 
-    /// The selected nodes, in order and each once. `leader` stands for [`NodeSelection::Leader`].
+    /// The selected nodes, each once, in the order of `cluster.toml`. `leader` is the present leader, if there is one.
     pub fn chosen(&self, which: &[NodeSelection], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
         let mut ids = Vec::new();
         for selection in which {
@@ -243,7 +246,8 @@ impl ClusterDir {
     }
 }
 
-/// Makes a mount point absolute, as the kernel's table of mounts will show it. Its directories may not exist yet.
+/// Makes a mount point absolute, as the kernel's table of mounts will show it. Its directories may not exist yet, so
+/// `.` and `..` are resolved here, without asking the kernel.
 fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
     let mut path = dir.to_owned();
     for component in relative.components() {

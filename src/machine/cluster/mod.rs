@@ -7,8 +7,8 @@
 //! process beside its node. The subcommands start, watch and end these processes. They keep no state in memory: the
 //! cluster's directory is enough to find everything again.
 //!
-//! Decision: a mount does not run in its node's process, so it outlives the node. It uses that node first, and the
-//! others while the node is down. Cost: each request of the kernel takes one hop over loopback.
+//! Decision: a mount does not run in its node's process, so it outlives the node. The mount uses its own node first,
+//! and the other nodes while that one is down. Cost: each request of the kernel takes one hop over loopback.
 
 pub mod directory;
 mod ports;

@@ -7,8 +7,8 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-/// A killed process keeps its ports until its last thread has ended, which may have to wait for a disk. During this
-/// time /proc does not show its sockets.
+/// How long to wait for a port that is in use by no visible process. A killed process keeps its ports until its last
+/// thread has ended, which may have to wait for a disk. During this time, /proc does not show its sockets.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -1,4 +1,4 @@
-//! Creates a cluster, starts what is not running, and waits until it is ready.
+//! `keelfs cluster start`: creates a cluster on this machine, starts what is not running, and waits until it is ready.
 //!
 //! The nodes start first, and the mounts once the nodes know a leader. A start skips what runs already, so it can be
 //! repeated after a failure. The processes are detached, and log to files. So if one ends early, or the time runs out,
@@ -67,7 +67,7 @@ pub fn create(dir: &Path, nodes: Vec<NodeConfig>, tls: bool) -> ExitResult<Clust
     let dir = dir.canonicalize().context(|| format!("cannot open {}", dir.display()))?;
     let cluster = ClusterDir { dir, config: ClusterConfig::new(Uuid::new_v4(), nodes, tls) };
     if let Err(error) = create_files(&cluster) {
-        // These directories are new, and no node has used them.
+        // Remove what was created. No data is lost, because no node has used these directories yet.
         for node in &cluster.config.nodes {
             let _ = fs::remove_dir_all(cluster.data(node.id));
         }
@@ -94,10 +94,14 @@ fn create_files(cluster: &ClusterDir) -> ExitResult {
     cluster.save()
 }
 
-/// Change the mounts of an existing cluster. Fails if a mount that is to be dropped is still mounted.
+/// Saves new mount points for the nodes of an existing cluster. A node that is not in `wanted` gets no mount. Fails if
+/// a mount point that is to be given up is still mounted.
 pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> ExitResult {
     for node in &cluster.config.nodes {
-        let Some(path) = node.mount.as_ref().filter(|path| Some(*path) != wanted.get(&node.id)) else { continue };
+        let Some(path) = &node.mount else { continue };
+        if wanted.get(&node.id) == Some(path) {
+            continue;
+        }
         if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `{}` first",
@@ -109,13 +113,17 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
 
     // Check all new mount points before anything is saved, so that an error leaves the old settings.
     for node in &cluster.config.nodes {
-        let Some(path) = wanted.get(&node.id).filter(|path| Some(*path) != node.mount.as_ref()) else { continue };
+        let Some(path) = wanted.get(&node.id) else { continue };
+        if node.mount.as_ref() == Some(path) {
+            continue;
+        }
         check_mount_point(cluster, path)?;
         prepare_mount(path)?;
     }
 
     for node in &mut cluster.config.nodes {
-        // A mount that has failed leaves its directory closed to programs (see `mount::guard`).
+        // After a mount has failed, its mount point stays inaccessible, so that programs do not write to the local disk
+        // (see `mount::guard`). Make the old mount point an ordinary directory again.
         if let Some(path) = &node.mount {
             points::reopen(path);
         }
@@ -138,7 +146,8 @@ pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
     }
 }
 
-/// Like [`points::prepare`], but creates a missing directory, and warns about the files that the mount will hide.
+/// Creates the mount point if it is missing, checks that it can be used, and warns of the files that the mount will
+/// hide.
 fn prepare_mount(path: &Path) -> ExitResult {
     if points::found(path) == Found::Nothing {
         fs::create_dir_all(path).context(|| format!("cannot create the mount point {}", path.display()))?;
@@ -206,9 +215,10 @@ fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration)
         .map_err(|error| with_mount_advice(cluster, error))
 }
 
-/// Add to the error of a mount a command that avoids it. The cluster keeps the paths and options of its mounts, so a
-/// plain second start would fail in the same way.
+/// Adds to the error of a mount a command that avoids the error. The cluster keeps the paths and options of its mounts,
+/// so a plain second start would fail in the same way.
 fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
+    // After a timeout, nothing shows that the paths or options are at fault.
     if error.exit == Exit::Unavailable {
         return error;
     }
@@ -224,6 +234,7 @@ fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
     ExitError::new(error.exit, format!("{}\nto {goal}, run: {}", error.message, cluster.remount_command(&arguments)))
 }
 
+/// Whether this cluster's mount at this path has a running process, and is mounted.
 fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
     mount_server(cluster, path).is_some() && points::found(path) == Found::Ours
 }
@@ -255,6 +266,7 @@ fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<StartedProc
 fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResult<StartedProcess> {
     check_mount_point(cluster, path)?;
     prepare_mount(path)?;
+    // The mount tries its own node first, and then the others.
     let others = cluster.config.nodes.iter().filter(|other| other.id != node.id);
     let log = cluster.mount_log(node.id);
     let mount = NodeMount {
@@ -305,7 +317,8 @@ fn wait_for(
     }
 }
 
-/// The nodes that are not ready, with the reason. If no majority of the nodes is running, they need not know a leader.
+/// The nodes that are not ready, with the reason. A node must respond. It must also know a leader, but only if a
+/// majority of the nodes is running, because otherwise there can be none.
 fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let has_leader = leader(reports).is_some();
     let mut unready = Vec::new();
@@ -324,7 +337,7 @@ fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     unready
 }
 
-/// The mounts that do not respond. Without a majority none can, so none is waited for.
+/// The mounts that do not respond. If no majority of the nodes is running, no mount can respond, so none is waited for.
 fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let mounts = nodes.iter().filter_map(|node| node.mount.as_deref());
     let responds = |path: &Path| serves_mount(cluster, path) && probe::health(path) == Health::Responds;
@@ -368,6 +381,7 @@ pub async fn take_root_directory(remote: &Remote) -> ExitResult {
 }
 
 async fn chown_root(client: &Client) -> ExitResult {
+    // A root directory that has been given to a user already keeps its owner.
     if client.metadata("/").await?.uid() != 0 {
         return Ok(());
     }

@@ -1,7 +1,8 @@
 //! Finds the running processes and mounts of a cluster that `keelfs cluster` has started.
 //!
-//! Each node reports on itself. But these nodes have not started the mounts, and know nothing of them. So the processes
-//! and the state of the mounts are looked up on this machine, and added to the reports.
+//! Each node reports on itself over the network. But the mounts of such a cluster were started by `keelfs cluster`, so
+//! the nodes know nothing of them. Therefore the processes and the state of the mounts are looked up on this machine,
+//! and added to the nodes' reports.
 
 use super::directory::{ClusterDir, NodeConfig};
 use crate::machine::error::ExitResult;
@@ -20,7 +21,7 @@ use uuid::Uuid;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to report the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The [`NodeReport::mount_failure`] of a dead mount.
+/// The [`NodeReport::mount_failure`] of a *dead* mount, which the kernel still lists although its process has ended.
 pub const DEAD_MOUNT: &str = "its process has ended";
 
 /// The status of each node, with its process and its mount on this machine.
@@ -37,7 +38,7 @@ pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
     Ok(with_lags(reports.into_iter().chain(joined).collect()))
 }
 
-/// The nodes that joined the cluster later and are not in this directory.
+/// The reports of the members that joined the cluster later, and so have no data in the cluster's directory.
 async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
     let Some(responding) = reports.iter().find(|report| report.responds()) else { return Vec::new() };
     let members = remote.members_at(responding.address, Instant::now() + MEMBERS_TIMEOUT).await;
@@ -48,6 +49,7 @@ async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
 /// The directory of the cluster with this id, if `keelfs cluster` runs one of its nodes on this machine.
 pub fn running_cluster(id: Uuid) -> Option<ClusterDir> {
     Daemon::all(&Service::AnyNode).iter().find_map(|node| {
+        // The data directory of such a node is directly in the cluster's directory.
         let data = node.option("--data")?;
         let cluster = ClusterDir::load(Path::new(&data).parent()?).ok()?;
         (cluster.config.cluster == id).then_some(cluster)
@@ -71,6 +73,7 @@ pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
 /// machine, its dead mounts are added.
 pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
     let (mut overview, has_majority) = remote.confirmed_overview().await?;
+    // The nodes of `keelfs cluster` listen on loopback, so for other clusters the search is skipped.
     let is_local = overview.nodes.iter().any(|node| node.report.address.ip().is_loopback());
     if is_local && let Some(cluster) = remote.cluster().await.ok().and_then(running_cluster) {
         for (id, path) in dead_mounts(&cluster) {
@@ -104,8 +107,8 @@ pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
     Daemon::find(&Service::Mount { path: path.to_owned(), cluster: cluster.config.cluster })
 }
 
-/// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this
-/// cluster's own.
+/// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount has no process that
+/// would show its cluster, and counts as this cluster's own.
 pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
     points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && probe::health(path) != Health::Dead
 }

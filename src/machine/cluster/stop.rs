@@ -1,4 +1,4 @@
-//! Ends the mounts and the nodes of a cluster, and deletes its files.
+//! Ends the mounts and the nodes of a cluster that `keelfs cluster` has started on this machine, and deletes its files.
 
 use super::directory::{ClusterDir, NodeConfig};
 use super::status::{is_foreign_mount, mount_server, server};
@@ -22,10 +22,11 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// End the processes of these nodes. Returns how many were running. `show` gets a line for each killed process.
 pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str) -> ExitResult) -> ExitResult<usize> {
     let servers: Vec<_> = nodes.iter().filter_map(|node| server(cluster, node)).collect();
-    for pid in children::end(&servers, STOP_TIMEOUT)? {
+    let killed = children::end(&servers, STOP_TIMEOUT)?;
+    for pid in killed {
         show(&format!("process {pid} did not end within {} s and was killed", STOP_TIMEOUT.as_secs()))?;
     }
-    // A data directory that can be locked proves that no process of its node is left.
+    // A running node locks its data directory. So taking that lock for a moment proves that no process of it is left.
     for node in nodes {
         lock_data(cluster, node, STOP_TIMEOUT)?;
     }
@@ -35,9 +36,11 @@ pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str
     Ok(servers.len())
 }
 
-/// Lock a node's data directory, and wait up to `limit` for that. If it stays locked, its process does not end, or is
-/// not recognised because it runs another program file under another name. `None`: the directory is missing, or cannot
-/// be locked although no process uses it.
+/// Locks a node's data directory, and waits up to `limit` for that. `None`: the directory is missing, or cannot be
+/// locked although no process uses it.
+///
+/// Fails if another process keeps the lock. Either the node's process does not end, or it was never told to end: a node
+/// is not recognized if it runs from another program file under another name.
 fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitResult<Option<DirectoryLock>> {
     let data = cluster.data(node.id);
     let deadline = Instant::now() + limit;
@@ -70,7 +73,8 @@ pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
         unmount(cluster, path)?;
     }
 
-    // A mount's process closes its session and ends after unmounting. If programs still use the mount, end the process.
+    // After the unmount, a mount's process closes its session and ends by itself. But it keeps running while programs
+    // have files open in the mount, so it is ended if it takes too long.
     let deadline = Instant::now() + MOUNT_TIMEOUT;
     for path in paths {
         let Some(server) = mount_server(cluster, path) else { continue };
@@ -86,6 +90,7 @@ pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
 /// mount is left alone.
 fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
     if points::found(path) != Found::Ours {
+        // While nothing is mounted, keelfs keeps programs out of a mount point. Make it an ordinary directory again.
         points::reopen(path);
         return Ok(());
     }
@@ -118,7 +123,8 @@ fn remove_if_there(file: &Path) -> ExitResult {
     }
 }
 
-/// Delete what `start` created, cluster.toml last, and the directory itself if nothing else is in it.
+/// Deletes what `keelfs cluster start` has created, and the directory itself if nothing else is in it. cluster.toml
+/// goes last, so that the deletion can be repeated after a failure.
 pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
     let inside = table::mounts().into_iter().find(|mount| mount.path.starts_with(&cluster.dir));
     if let Some(mount) = inside {
