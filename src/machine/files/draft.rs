@@ -5,8 +5,9 @@
 //! 2. [`Draft::link`] gives the draft a temporary name beside the old file.
 //! 3. [`Draft::rename`] renames the draft over the old file. That fails with `EBUSY` if the old file has changed.
 //!
-//! Every step reports a change of the old file as `EBUSY`, upon which the update tries again. If this process dies
-//! between the steps, the mount or the cluster removes the draft: see `fs::commands::drafts`.
+//! The update as a whole is a compare-and-swap. So a change of the old file is reported as `EBUSY`, upon which the
+//! update starts again with the new content. If this process dies between the steps, the mount or the cluster removes
+//! the draft: see `fs::commands::drafts`.
 
 use super::{attribute, directory_of};
 use crate::fs::Name;
@@ -41,28 +42,34 @@ pub struct Draft {
     name: Option<PathBuf>,
 }
 
-/// The fields of the attribute `keelfs.info` that a draft needs.
+/// The fields of the attribute `keelfs.info` that a draft needs to know about the old file.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Info {
     version: u64,
+    /// When the file expires, in seconds since 1970.
     expires: Option<i64>,
+    /// The expiry comes from a folder for temporary files. Such a file does not expire while it is locked.
     #[serde(default)]
     expires_inside: bool,
+    /// Present if the file is deleted when a session ends.
     ephemeral: Option<IgnoredAny>,
     locks: Vec<IgnoredAny>,
 }
 
 impl Draft {
-    /// Writes the draft. `old` is the file at `path`, and had this version. `ttl_ns`: `None` keeps the expiry.
+    /// Writes the draft. `old` is the file at `path`, and had this version when it was read. `ttl_ns` is the new time
+    /// to live: 0 removes the expiry, and `None` keeps that of the old file.
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
         let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
-        // This also sends the queue of write-behind. The rename fails if the old file changes in any way after that.
+        // With write-behind, setting this attribute also sends the queued writes of the draft to the cluster. The
+        // rename fails if the old file changes in any way after those writes, so its metadata is read only afterwards.
         set(&file, "keelfs.replace-if", &version.to_string())?;
 
         let info = info_of(old)?;
         let metadata = old.metadata()?;
+        // A file without links was removed or replaced meanwhile.
         if info.version != version || metadata.nlink() == 0 {
             return Err(Errno::BUSY.into());
         }
@@ -75,6 +82,7 @@ impl Draft {
         }
 
         copy_attributes(old, &metadata, &file)?;
+        // The word `inside` makes the copied expiry count as the folder's again.
         let suffix = if info.expires_inside { " inside" } else { "" };
         let expiry = match ttl_ns {
             Some(0) => None,
@@ -92,6 +100,7 @@ impl Draft {
         linkat(CWD, link_to(&self.file), CWD, &*name, AtFlags::SYMLINK_FOLLOW)?;
         match &self.expiry {
             Some((attribute, value)) => set(&self.file, attribute, value),
+            // The draft must not expire. If it has inherited an expiry, the value 0 removes that.
             None if attribute(&self.file, "keelfs.ttl").is_err_and(|why| is_no_attribute(&why)) => Ok(()),
             None => set(&self.file, "keelfs.ttl", "0"),
         }
@@ -123,12 +132,13 @@ fn follow_links(path: &Path) -> PathBuf {
     target
 }
 
-/// Reads `keelfs.info`. A scoped certificate may not read that attribute. Then other attributes are used, which suffice
-/// only for a permanent file.
+/// Reads `keelfs.info`. A mount with a scoped certificate is not allowed to read that attribute. For a file that
+/// neither expires nor is ephemeral, the version is all that is needed then. Any other file is refused on such a mount.
 fn info_of(file: &File) -> io::Result<Info> {
-    match attribute(file, "keelfs.info") {
-        Err(why) if why.kind() == ErrorKind::PermissionDenied => {}
-        text => return Ok(serde_json::from_slice(&text?)?),
+    let text = attribute(file, "keelfs.info");
+    let is_forbidden = text.as_ref().is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
+    if !is_forbidden {
+        return Ok(serde_json::from_slice(&text?)?);
     }
     for name in ["keelfs.expires", "keelfs.ephemeral"] {
         match attribute(file, name) {
@@ -148,7 +158,9 @@ fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::
         return Err(cannot_rename("it is a mount point"));
     }
     check_unchanged(old, version)?;
+
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    // For now, the owner must be able to read and write the draft. `copy_attributes` sets the final mode.
     let mode = Mode::from(old.metadata()?.mode() & 0o777 | 0o600);
     let mut file = match rustix::fs::openat(&directory, ".", flags, mode) {
         Err(Errno::ACCESS) => return Err(cannot_rename("you may not create a file in its directory")),
@@ -158,6 +170,8 @@ fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::
         check_unchanged(old, version)?;
         file.write_all(part)?;
     }
+
+    // Open the file again, for reading, through its link in `/proc/self/fd`.
     File::open(link_to(&file)).map_err(|why| match why.kind() {
         ErrorKind::NotFound => cannot_rename("a rename needs /proc"),
         _ => why,
@@ -165,7 +179,7 @@ fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::
 }
 
 /// Fails with `EBUSY` if the old file has changed. All nodes store each part of a draft, so an attempt that cannot
-/// succeed should end early. A file that was replaced keeps its version, but has no name any more.
+/// succeed should end early. The links are checked too, because a file that was replaced keeps its version.
 fn check_unchanged(old: &File, version: u64) -> io::Result<()> {
     let is_unchanged = super::version(old)? == version && old.metadata()?.nlink() > 0;
     if is_unchanged { Ok(()) } else { Err(Errno::BUSY.into()) }
@@ -179,7 +193,8 @@ fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> 
         explain_refusal("owner and group", fchown(new, Some(wanted.uid()), Some(wanted.gid())))?;
     }
 
-    // The new file may have inherited an ACL from its directory.
+    // The new file may have inherited an ACL from its directory. Remove it unless the old file has one, and then copy
+    // the attributes that differ.
     let saved = attributes(old)?;
     let inherited = attributes(new)?;
     for name in inherited.keys().filter(|name| !saved.contains_key(*name)) {
@@ -193,7 +208,7 @@ fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> 
     if new.metadata()?.mode() != wanted.mode() {
         explain_refusal("mode", new.set_permissions(wanted.permissions()))?;
     }
-    // The kernel silently drops the set-group-ID bit of a foreign group, so check the result.
+    // If the caller is not in the file's group, the kernel silently drops the set-group-ID bit. So check the result.
     if new.metadata()?.mode() != wanted.mode() {
         return explain_refusal("mode", Err(Errno::PERM.into()));
     }

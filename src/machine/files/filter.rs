@@ -1,5 +1,6 @@
 //! Runs the command of `keelfs update` as a filter: it gets the old content of a file on standard input, and prints the
-//! new content. This also records how the command has behaved, so that `refusals` can recognize one that is no filter.
+//! new content. A user may mistakenly give a command that ignores its input, or edits the file itself. So this also
+//! records what the command has read and written, by which the module `refusals` recognizes such commands.
 
 use crate::limits::STAGED_CONTENT_BYTES_MAX;
 use crate::text::{plain, printable, size};
@@ -19,7 +20,8 @@ pub struct Filtered {
     pub output: Vec<u8>,
     /// Whether the command has read its standard input.
     pub has_read: bool,
-    /// What the command and its children have written besides the output. 0 if the kernel does not count it.
+    /// How many bytes the command and its children have written besides the output, for example to files. 0 if the
+    /// kernel does not count them.
     pub other_bytes: u64,
 }
 
@@ -28,19 +30,22 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
 
-    let mut input = in_memory(input)?;
+    let mut input_file = in_memory(input)?;
     let written_before = bytes_written();
-    let mut child = start(Command::new(program).args(arguments), input.try_clone()?)
+    let mut child = start(Command::new(program).args(arguments), input_file.try_clone()?)
         .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
-    let output = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?, bytes_max);
-    if output.is_err() {
+
+    // If the output is too large or cannot be read, the command must end before that error is returned.
+    let read = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?, bytes_max);
+    if read.is_err() {
         child.kill()?;
     }
     let status = child.wait()?;
-    let output = output?;
+    let output = read?;
 
-    // A command that opens /dev/stdin, or maps its input, does not move the position, but changes the access time.
-    let has_read = input.stream_position()? > 0 || input.metadata()?.accessed()? != UNIX_EPOCH;
+    // The command shares the position of `input_file`, so its reads move that position. A command that opens
+    // /dev/stdin, or maps its input, only changes the access time, which `in_memory` has set to the epoch.
+    let has_read = input_file.stream_position()? > 0 || input_file.metadata()?.accessed()? != UNIX_EPOCH;
     let other_bytes = bytes_written().saturating_sub(written_before + output.len() as u64);
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(Filtered { output, has_read, other_bytes }),
@@ -68,13 +73,14 @@ pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
     if bytes <= bytes_max as u64 {
         return Ok(());
     }
+    // An update has this lower limit only without `--rename`.
     let remedy = if bytes_max == STAGED_CONTENT_BYTES_MAX { "--rename" } else { "the attribute replace-if" };
     let limit = size(bytes_max as u64);
     Err(io::Error::other(format!("its content is limited to {limit}; for a larger file, use {remedy}")))
 }
 
-/// Puts the input into a file in memory, whose access time is 0. A pipe would need a second thread, and a command that
-/// reads all of its input.
+/// Puts the input into a file in memory, whose access time is the epoch. A pipe would not do: a second thread would
+/// have to fill it, and would block if the command does not read all of its input.
 fn in_memory(input: &[u8]) -> io::Result<File> {
     let file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all_at(input, 0)?;

@@ -2,11 +2,12 @@
 //!
 //! Two subcommands work this way: `keelfs sync`, and `keelfs update`, which the other modules here serve. For example,
 //! `keelfs update FILE -- sed s/a/b/` reads the file and its version, runs `sed` (`filter`), checks that the command
-//! has acted as a filter (`refusals`, `unread`), and stores the output if the version is still the same (`swap`,
-//! `draft`).
+//! has acted as a filter (`refusals`, `unread`), and stores the output if the version is still the same (`swap`; with
+//! `--rename`, `draft`).
 //!
-//! Nothing here may seem to succeed on another file system. So attributes are named by their alias `keelfs.*`, which
-//! other file systems refuse, while they would store `user.keelfs.*`.
+//! These steps read and set extended attributes of keelfs, such as `user.keelfs.cas`. If keelfs is not mounted, a local
+//! file system would simply store such an attribute, and the step would seem to succeed. So the code uses the alias
+//! `keelfs.cas`, without `user.`, which other file systems refuse.
 
 mod draft;
 mod filter;
@@ -36,7 +37,7 @@ fn check_on_keelfs(file: &File, path: &Path) -> io::Result<()> {
     if is_on_keelfs(file)? { Ok(()) } else { Err(not_on_keelfs(path)) }
 }
 
-/// Whether a missing file would be on another file system.
+/// Whether the path, which need not exist, is certainly in no mount of keelfs.
 fn is_outside_mounts(path: &Path) -> bool {
     matches!(MountedPath::find(path, HINT_TIME), Ok(None))
 }
@@ -45,6 +46,7 @@ fn is_outside_mounts(path: &Path) -> bool {
 /// suggests the local path for that, if there is one.
 fn not_on_keelfs(path: &Path) -> io::Error {
     let text = path.as_os_str().as_bytes();
+    // In other subcommands, a leading colon marks a path of the tree, as in `:/app`.
     let in_tree = TreePath::new(text.strip_prefix(b":").unwrap_or(text)).ok();
     let local = in_tree.and_then(|in_tree| local_path(&in_tree));
     io::Error::other(match local {

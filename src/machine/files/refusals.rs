@@ -1,8 +1,10 @@
 //! Refuses commands that are evidently not filters.
 //!
-//! `keelfs update FILE -- COMMAND` replaces the content with the output of the command. A user may mistakenly give a
-//! command that edits the file itself, or only prints a message about it, such as `md5sum FILE`. Its output would
-//! destroy the content.
+//! `keelfs update FILE -- COMMAND` runs the command as a *filter*: the command reads the old content from standard
+//! input, and its output replaces that content. If the file changes meanwhile, the update makes another *attempt*.
+//!
+//! A user may mistakenly give a command that edits the file itself, or only prints a message about it, such as
+//! `md5sum FILE`. Its output would destroy the content.
 //!
 //! These rules guess: nothing reliably tells `jq . FILE` from `ruff format FILE`. The rules stay because scripts may
 //! rely on them, but add no more. Their table of tests is `tests/integration/cluster/files/update/refusals.sh`.
@@ -14,7 +16,7 @@ use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// The largest output that may be a mere report about the file.
+/// The largest output that may be a *report*: a mere message about the file.
 const REPORT_LINES_MAX: usize = 3;
 const REPORT_BYTES_MAX: usize = 1024;
 
@@ -22,30 +24,36 @@ const REPORT_BYTES_MAX: usize = 1024;
 pub struct FilterCheck<'a> {
     path: &'a Path,
     command: &'a [OsString],
+    /// The largest content that the update accepts.
     bytes_max: usize,
-    /// How many bytes the command may have written to the file itself in the latest attempt.
-    edited_bytes: u64,
+    /// If the command seems to have edited the file itself in the latest attempt: how many bytes it wrote.
+    edited_bytes: Option<u64>,
 }
 
 impl<'a> FilterCheck<'a> {
     pub fn new(path: &'a Path, command: &'a [OsString], bytes_max: usize) -> FilterCheck<'a> {
-        FilterCheck { path, command, bytes_max, edited_bytes: 0 }
+        FilterCheck { path, command, bytes_max, edited_bytes: None }
     }
 
     /// Checks one run of the command on the content `old`. The error says what it has done instead of filtering.
     pub fn check(&mut self, old: &[u8], filtered: &Filtered) -> Result<(), &'static str> {
+        // `has_read`: the command has read its input. `other_bytes`: how much it has written besides its output.
         let Filtered { ref output, has_read, other_bytes } = *filtered;
         let is_silent = !has_read && output.is_empty();
         if is_silent && !old.is_empty() {
             return Err("has neither read nor printed anything, which would empty the file");
         }
 
-        // A formatter such as `rustfmt -v FILE` rewrites the file in one attempt, and finds nothing to do in the next
-        // one, so it then writes far less. A real filter, whose file another program has changed, writes about as much
-        // to its pipes and messages in each attempt.
-        let is_formatter = other_bytes < self.edited_bytes.min(old.len() as u64) / 2;
-        self.edited_bytes = if !has_read && self.seems_edited(old, other_bytes) { other_bytes } else { 0 };
-        if is_formatter || (is_silent && self.may_have_edited()) {
+        // A formatter such as `rustfmt -v FILE` rewrites the file in the first attempt. That change causes a second
+        // attempt, in which the formatter finds nothing to do, and so writes far less. A real filter may also seem to
+        // have edited the file, if another program has changed the file meanwhile. But a real filter writes about as
+        // much, to its own pipes and to standard error, in each attempt.
+        let previous_edit = self.edited_bytes;
+        let is_formatter = previous_edit.is_some_and(|edited| other_bytes < edited.min(old.len() as u64) / 2);
+
+        let has_edited = !has_read && self.seems_edited(old, other_bytes);
+        self.edited_bytes = has_edited.then_some(other_bytes);
+        if is_formatter || (is_silent && has_edited) {
             return Err("seems to write to the file");
         }
 
@@ -57,7 +65,7 @@ impl<'a> FilterCheck<'a> {
 
     /// Whether the command itself may have changed the file in the latest attempt.
     pub fn may_have_edited(&self) -> bool {
-        self.edited_bytes > 0
+        self.edited_bytes.is_some()
     }
 
     /// Whether an argument of the command is the path of the file. Arguments of `echo` and `printf` are only text.
@@ -81,9 +89,10 @@ impl<'a> FilterCheck<'a> {
             return false;
         }
 
-        // A name in the old content does not always explain the name in the output, because source files often name
-        // themselves in a comment. It does if the content is short, if the name has no extension (`state` may be a key
-        // of the content), or if JSON stays JSON (`jq -c` joins all lines).
+        // If the old content has the file's name too, a filter may simply have copied the name to its output. But
+        // source files often name themselves in a comment, and a report about them should still be refused. So the old
+        // content excuses the name in only three cases: the content is short; the name has no extension, and so may be
+        // an ordinary word such as `state`; or both content and output are JSON, as with `jq -c`.
         let is_json = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
         let stays_json = is_json(output) && is_json(old);
         let may_come_from_content = is_short(old) || self.path.extension().is_none() || stays_json;
@@ -91,12 +100,13 @@ impl<'a> FilterCheck<'a> {
             return false;
         }
 
+        // One argument is the file's path. If a second argument has the name, the output may have it from there.
         let is_new = |line: &[u8]| lines(old).all(|old_line| old_line != line);
         let arguments_with_name = self.command.iter().filter(|word| has_word(word.as_bytes(), name)).count();
         lines(output).all(is_new) && arguments_with_name == 1
     }
 
-    /// Whether the file has a new content, and the command has written enough for that.
+    /// Whether the file no longer has the content `old`, and the command has written enough bytes to be the cause.
     fn seems_edited(&self, old: &[u8], other_bytes: u64) -> bool {
         let read = || read_content(open(self.path, File::options().read(true))?, self.bytes_max);
         other_bytes > 0 && read().is_ok_and(|now| now != old && other_bytes >= now.len() as u64)

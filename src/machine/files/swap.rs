@@ -1,8 +1,11 @@
-//! The compare-and-swap that stores the new content of an update.
+//! The compare-and-swap with which `keelfs update` stores the new content of a file, through a mount.
 //!
-//! It has two halves. The preparation may take long, but changes nothing that others see: for example, it stages a
-//! large content in parts. Then one last step makes the change, and fails if the file has changed since it was read.
-//! So the update needs to block signals only for that step.
+//! It has two halves. The preparation may take long, but changes nothing that others see: for example, it *stages* a
+//! large content, which means that it hands the content to the mount in parts. Then one last step makes the change,
+//! and fails if the file has changed since it was read.
+//!
+//! A signal must not end the update in the middle of a change, or the user would not learn the outcome. Because of the
+//! two halves, the update needs to block signals only for the short last step.
 
 use super::draft::Draft;
 use crate::fs::LogIndex;
@@ -14,7 +17,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// How much content fits into the value of one attribute. The rest of the value is for its first line.
+/// How much content fits into the value of one attribute. Each value begins with a line of parameters, such as the
+/// expected version, for which 128 bytes are reserved.
 const PART_BYTES: usize = XATTR_VALUE_BYTES_MAX - 128;
 
 /// The last step of a prepared compare-and-swap.
@@ -24,12 +28,13 @@ pub enum Swap {
     /// Give this new file its first name. With the name, the file may inherit the expiry of its directory, which is
     /// removed again if `is_permanent`.
     Link { file: File, is_permanent: bool },
-    /// Rename this file over the old one.
+    /// Rename a new file, the *draft*, over the old one, as `keelfs update --rename` does.
     Rename(Draft),
 }
 
 impl Swap {
-    /// Prepare the replacement of an existing file. `ttl_ns`: `None` keeps the expiry.
+    /// Prepares to replace the content of an existing file, if the file still has this version. `ttl_ns` is the new
+    /// time to live: 0 removes the expiry, and `None` keeps it.
     pub fn of_existing(file: &File, version: LogIndex, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
         let condition = match ttl_ns {
             Some(ns) => format!("{} ttl={ns}ns", version.0),
@@ -42,14 +47,16 @@ impl Swap {
         // A larger content is staged in parts, under a random id. The last step names that id.
         let id = uuid::Uuid::new_v4().simple();
         for (number, part) in content.chunks(PART_BYTES).enumerate() {
-            let value = with_line(&format!("{id} {}", number * PART_BYTES), part);
+            let offset = number * PART_BYTES;
+            let value = with_line(&format!("{id} {offset}"), part);
             fsetxattr(file, "keelfs.stage", &value, XattrFlags::empty()).map_err(of_older_mount)?;
         }
         let value = format!("{id} {} {condition}", content.len()).into_bytes();
         Ok(Swap::Attribute { name: "keelfs.cas-staged", value })
     }
 
-    /// Prepare a new file, which has no name yet.
+    /// Prepares the creation of a missing file, by filling `file`, which has no name yet. `ttl_ns` is its time to live:
+    /// with 0 it never expires, and with `None` its directory decides.
     pub fn of_new(mut file: File, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
         if let Some(ns) = ttl_ns.filter(|ns| *ns > 0) {
             let value = format!("{ns}ns");
@@ -68,7 +75,8 @@ impl Swap {
             Swap::Attribute { name, value } => Ok(setxattr(path, *name, value, XattrFlags::empty())?),
             Swap::Link { file, is_permanent } => {
                 linkat(CWD, link_to(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
-                // The file exists now. So later errors are wrapped: by their errno, they could pass for a refusal.
+                // The change is made now. But the caller takes some errnos as proof that nothing has changed. So later
+                // errors are wrapped by `Error::other`, which hides their errno.
                 if *is_permanent {
                     let may_expire = fgetxattr(&*file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA);
                     if may_expire {
@@ -85,8 +93,8 @@ fn with_line(line: &str, bytes: &[u8]) -> Vec<u8> {
     [line.as_bytes(), b"\n", bytes].concat()
 }
 
-/// Turns the errors of a mount of an earlier release into `EOPNOTSUPP`. Such a mount knows neither `stage`, nor an
-/// expiry of a file without a name.
+/// A mount of an earlier release knows neither the attribute `stage`, nor an expiry of a file without a name, and fails
+/// with `EINVAL` or `ESTALE`. This turns these errors into `EOPNOTSUPP`, for which the caller advises an upgrade.
 fn of_older_mount(errno: Errno) -> io::Error {
     match errno.raw_os_error() {
         libc::EINVAL | libc::ESTALE => io::Error::from_raw_os_error(libc::EOPNOTSUPP),

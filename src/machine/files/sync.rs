@@ -14,10 +14,11 @@ pub fn sync(path: &Path) -> ExitResult {
     let action = format!("cannot sync {}", printable(path.as_os_str().as_bytes()));
     let failed = |why| explain(why, path, &action);
 
-    // The user may be allowed to write the file, but not to read it. If both fail, the first error counts.
+    // `fsync` needs an open file. The user may be allowed to write the file but not to read it, so both ways are tried.
+    // If both fail, the first error is reported.
     let opened = open(path, File::options().read(true));
     let file = opened.or_else(|why| open(path, File::options().write(true)).or(Err(why))).map_err(failed)?;
-    // If nothing is mounted, the caller's files have gone to the local disk.
+    // If keelfs is not mounted, the caller's files have gone to the local disk, and a success would hide that.
     check_on_keelfs(&file, path).context(|| action.clone())?;
     file.sync_all().map_err(failed)
 }
@@ -35,10 +36,12 @@ fn explain(why: io::Error, path: &Path, action: &str) -> ExitError {
 fn advice(why: &io::Error) -> (Exit, &'static str) {
     let may_be_lost = "changes may be lost, so keep their originals, and see `keelfs status`";
     match why.raw_os_error() {
+        // The file cannot be opened or synced because of its permissions or its type.
         Some(libc::EACCES | libc::EINVAL | libc::ENXIO) => {
             (Exit::Failed, "name a regular file or a directory on the same mount that you may read")
         }
         Some(libc::ENOENT) => (Exit::Failed, "if you have created it, changes were lost, so keep their originals"),
+        // The cluster does not respond, or the mount's process has ended.
         Some(libc::ETIMEDOUT | libc::ENOTCONN) => (Exit::Unavailable, may_be_lost),
         _ => (Exit::Failed, may_be_lost),
     }

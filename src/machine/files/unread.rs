@@ -1,6 +1,7 @@
-//! Handles an update whose command has not read its input, although the file has a content.
+//! Handles a `keelfs update FILE -- COMMAND` whose command has not read its input, although the file has a content.
 //!
-//! Replacing the content is right for `echo new`. But the output of `ruff format FILE` is only a message, and would
+//! An update gives the old content to the command on standard input, and replaces the content with the output. That is
+//! right for `echo new`, which needs no input. But the output of `ruff format FILE` is only a message, and would
 //! destroy the file. Only the user knows which case it is. So a person who has typed the command is asked, and a script
 //! gets a warning.
 
@@ -23,7 +24,8 @@ const FLAG_ADVICE: &str = "if the output is meant to be the content, add --ignor
 /// Asks a question on standard error, and returns whether the answer is yes. `None`: standard input is not a terminal.
 pub type Ask = fn(&str) -> ExitResult<Option<bool>>;
 
-/// What the user has been told and asked during the attempts of one update.
+/// What the user has been told and asked during one update. An update makes another attempt, and runs its command
+/// again, whenever the file has changed meanwhile.
 pub struct UnreadInput {
     /// The path of the file, for messages.
     file: String,
@@ -58,12 +60,12 @@ impl UnreadInput {
     /// only if its output looks different. The error says why the output is not taken.
     pub fn confirm(&mut self, output: &[u8]) -> Result<(), String> {
         let shown = describe(output);
-        let event = match &self.accepted {
+        let reason_to_ask = match &self.accepted {
             Some(accepted) if *accepted == shown => return Ok(()),
             Some(_) => "The file has changed meanwhile, so the command has run again",
             None => "The command has not read its input",
         };
-        let question = format!("{event}. {shown}Replace the content of {} with this output?", self.file);
+        let question = format!("{reason_to_ask}. {shown}Replace the content of {} with this output?", self.file);
         let began = Instant::now();
         // If standard error is redirected, nobody would see the question.
         let answer = if stderr().is_terminal() { (self.ask)(&question) } else { Ok(None) };
@@ -94,15 +96,17 @@ fn describe(output: &[u8]) -> String {
 
 /// Whether a person has typed this command. `None`: `/proc` does not say.
 ///
-/// A shell with job control gives a typed command a process group of its own, and the terminal. The commands of a
-/// script share the script's group. The leader of a process session has no shell above it, as with `docker run -t`.
+/// An interactive shell makes a typed command the leader of a new process group, and gives that group the terminal. The
+/// commands of a script stay in the script's group instead. A command that `docker run -t` starts also leads a group
+/// with a terminal, but no shell has started it: it is recognized because it leads its process session too.
 fn is_typed() -> Option<bool> {
     // Programs that change the user, and the init programs of containers.
     const WRAPPERS: [&str; 7] = ["sudo", "su", "runuser", "tini", "docker-init", "podman-init", "catatonit"];
     let mut command = Stat::from_file("/proc/self/stat").ok()?;
     loop {
         let parent = Stat::from_file(format!("/proc/{}/stat", command.ppid)).ok()?;
-        // These programs may give their command a new group and terminal, even in a script. So their own group decides.
+        // A wrapper may give its child a new group and terminal, even in a script. So if the parent is a wrapper, the
+        // loop goes on to ask whether the wrapper was typed.
         if !WRAPPERS.contains(&parent.comm.as_str()) {
             let leads_group = command.pgrp == command.pid;
             let has_terminal = command.tpgid == command.pid;

@@ -1,4 +1,5 @@
-//! Updates a file with a filter: read, run the command, compare and swap, and repeat after a conflict.
+//! `keelfs update`, which changes a file with a *filter*: a command that reads the old content and prints the new one.
+//! Each *attempt* reads the file, runs the command, and stores the output by a compare-and-swap.
 //!
 //! For example, two machines run `keelfs update` on one file, and both read version 41. The first swap succeeds. The
 //! second fails with `EBUSY`, so that process pauses for a random time, reads the new content, and runs its command
@@ -6,6 +7,8 @@
 //!
 //! Only the last step of an attempt changes anything, and signals are blocked during that step. So if a signal ends
 //! this process, keelfs has not changed the file.
+//!
+//! With `--rename`, the output goes into a new file, the *draft*, which the last step renames over the old file.
 
 use super::draft::{self, Draft};
 use super::filter::Filtered;
@@ -28,11 +31,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The longest pause grows with each attempt, up to this multiple of an attempt's duration.
+/// The pause between attempts is random, up to a limit: the duration of an attempt times the number of attempts so far.
+/// That number counts only up to this maximum.
 const PAUSE_TRIES_MAX: u32 = 8;
 /// No pause is longer than this.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// A draft that meets a conflict was stored in vain. So the longest pause grows by this multiple of a draft's duration.
+/// If an attempt with a draft meets a conflict, all nodes have stored the draft in vain. To make that rarer, the limit
+/// of the pause is raised by this multiple of the time that a draft takes.
 const DRAFT_WEIGHT: u32 = 2;
 /// The mode of a new file before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
@@ -45,7 +50,7 @@ const NO_INPUT_RESULT: &str =
 pub struct Update {
     pub path: PathBuf,
     pub command: Vec<OsString>,
-    /// `None` keeps the expiry, and 0 removes it.
+    /// The new time to live of the file. `None` keeps the expiry, and 0 removes it.
     pub ttl_ns: Option<u64>,
     /// A missing file counts as empty.
     pub may_create: bool,
@@ -55,6 +60,7 @@ pub struct Update {
     pub timeout: Duration,
     /// The command need not read its input.
     pub ignores_input: bool,
+    /// Asks the user whether to accept the output of a command that has not read its input.
     pub ask: Ask,
 }
 
@@ -82,8 +88,8 @@ impl From<io::Error> for AttemptError {
 }
 
 impl Update {
-    /// Makes the update, and returns the number of attempts. Signals stay blocked afterwards, unless the file is
-    /// certainly unchanged.
+    /// Makes the update, and returns the number of attempts. If the file was or may have been changed, signals stay
+    /// blocked afterwards, so that no signal ends the process before it has reported the outcome.
     pub fn run(&self) -> ExitResult<u32> {
         let mut filter_check = FilterCheck::new(&self.path, &self.command, self.bytes_max());
         let mut unread = UnreadInput::new(&self.path, self.ask);
@@ -97,6 +103,7 @@ impl Update {
             tries = tries.saturating_add(1);
             let mut draft_began = None;
             let prepared = self.prepare(&mut filter_check, &mut unread, &mut draft_began);
+            // Only errors that allow another attempt get past this `match`. They are reported if the time is up.
             let (exit, why) = match prepared.and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(AttemptError::Conflict) => {
@@ -144,15 +151,18 @@ impl Update {
 
         filter::check_size(file.metadata()?.len(), self.bytes_max())?;
         let old = filter::read_content(&file, self.bytes_max())?;
-        // The file may have changed during the read. The command must not fail on parts of two versions.
+        // If the file has changed during the read, `old` may mix two versions, on which the command might fail.
         if version(&file)? != expected {
             return Err(AttemptError::Conflict);
         }
 
         let Filtered { output: new, has_read, .. } = self.filter(&old, filter_check)?;
+        // If the command has not read its input, its output may be a mere message, which would destroy the content. A
+        // person who has typed the command is asked, and a script gets a warning.
         let is_doubtful = !has_read && !old.is_empty() && !self.ignores_input;
         if is_doubtful && unread.is_typed {
-            // A person may think for hours. An open file would keep the mount busy, and a removed file on the disks.
+            // The person may take hours to answer. Meanwhile an open file would prevent an unmount, and would keep its
+            // space on the disks even if it is removed. So the file is closed during the question.
             drop(file);
             unread.confirm(&new).map_err(AttemptError::NoFilter)?;
             file = self.reopen(expected).ok_or(AttemptError::Conflict)?;
@@ -165,6 +175,7 @@ impl Update {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
+            // The version is compared only in the last step. So here, `EBUSY` is no conflict, but a lack of memory.
             Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(AttemptError::NoMemory),
             prepared => Ok(prepared?),
         }
@@ -197,6 +208,7 @@ impl Update {
             return Err(refused("the path does not end in the name of a file"));
         }
 
+        // The new file has no name until the last step, so that others never see it incomplete.
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
         let opened = rustix::fs::open(directory_of(&self.path), flags, Mode::from(NEW_MODE));
         let file = match opened.map_err(io::Error::from) {
@@ -245,9 +257,9 @@ impl Update {
             return Ok(());
         };
 
-        // Only the known refusals prove that nothing has changed.
+        // Only the errors that are listed here prove that nothing has changed.
         Err(match why.raw_os_error() {
-            // Without /proc, no link can be made.
+            // A new file gets its name through a link in /proc. If that path is missing, another attempt cannot help.
             Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => AttemptError::Unchanged(why),
             Some(libc::EPERM) if matches!(swap, Swap::Rename(_)) => {
                 refused("you may not replace it, or cannot see its owner or attributes; update it without --rename")
@@ -266,9 +278,10 @@ impl Update {
         })
     }
 
-    /// After a swap, the kernel has told the inotify watchers on this mount only of an attribute or a name. Opening the
-    /// file for writing adds `IN_CLOSE_WRITE`. That is left out for an executable file after a rename, because nobody
-    /// could start the program while it is open.
+    /// Programs that watch a file with inotify expect `IN_CLOSE_WRITE` after a change of its content. But to the
+    /// kernel, a swap only sets an attribute or a name. So this opens the file for writing, and closes it, to cause
+    /// that event. An executable file is left alone after a rename, because nobody could start it while it is open for
+    /// writing.
     fn notify_watchers(&self) {
         let is_not_executable = || self.path.metadata().is_ok_and(|file| file.mode() & 0o111 == 0);
         if !self.renames || is_not_executable() {
