@@ -10,13 +10,14 @@ use crate::machine::error::{Context, ExitResult};
 use crate::machine::process::programs;
 use std::path::Path;
 
-/// Volumes are several times as fast with this option.
+/// The mount option with which volumes are several times as fast.
 const WRITE_BEHIND: &str = "write-behind";
-/// Keeps a web server from serving deleted files.
+/// The mount option that restricts `.snapshots` to root, so that a web server does not serve deleted files from there.
 const SNAPSHOTS: &str = "snapshots=root";
-/// With these options, an outage looks to a program like a slow disk or a crash. Each is paired with its opposite.
+/// With the mount options `hard` and `restart`, an outage looks to a program like a slow disk or a crash. Each is
+/// paired with its opposite, by which the administrator may have decided against it.
 const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
-/// Prepares a machine that is already set up.
+/// The shell command that prepares a machine for containers, if the machine is already set up.
 pub const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
 /// The file with the listed units. It exists only on a machine that was prepared for containers.
 pub const LIST: &str = "/etc/keelfs/containers";
@@ -44,6 +45,7 @@ const KEELFS: &str = "keelfs keelfs-remount keelfs-shutdown";
 /// Whether this service is an engine, holds logins, or is a part of keelfs.
 pub fn must_keep_running(service: &str) -> bool {
     let name = service.trim_end_matches(".service");
+    // An instance such as `getty@tty1` counts as `getty`.
     let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
     [ENGINES, LOGINS, KEELFS].iter().flat_map(|names| names.split(' ')).any(|kept| kept == stem)
 }
@@ -66,10 +68,12 @@ pub fn hint() -> Option<String> {
 pub fn missing_options(options: &str) -> Vec<&'static str> {
     let own = fuse::split(options);
     let has = |name: &str| own.iter().any(|option| option.split('=').next() == Some(name));
+    // Options such as `sync` and `consistency=` can rule out write-behind. The parser of options knows which do.
     let with_write_behind = [&own[..], &[WRITE_BEHIND.into()]].concat();
+    let allows_write_behind = || MountOptions::default().take_known(&with_write_behind).is_ok();
+
     let mut missing = Vec::new();
-    // The options `sync` and `consistency=` can rule out write-behind.
-    if !has(WRITE_BEHIND) && MountOptions::default().take_known(&with_write_behind).is_ok() {
+    if !has(WRITE_BEHIND) && allows_write_behind() {
         missing.push(WRITE_BEHIND);
     }
     if !has("snapshots") {

@@ -1,5 +1,7 @@
 //! Lists, starts and stops the containers of Docker and Podman, through their command lines.
 //!
+//! keelfs needs this when a mount was lost or replaced: the containers with volumes in that mount must be restarted.
+//!
 //! The kernel shows which containers run (see `workloads`). But only the engine knows why a container does not run, can
 //! start it, and can stop it for good. For example, `docker container inspect` shows that a start has failed because a
 //! volume was missing. This module turns such output into a [`Container`], which has the same meaning for both engines.
@@ -25,11 +27,13 @@ const PODMAN_STATE: [&str; 2] = ["/run/libpod", "/var/lib/containers/storage/lib
 /// How long a stop may take. The engine kills a container after the container's own limit, usually far sooner.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// Docker may log the end of a concurrent stop a moment after ours.
+/// How long [`Container::stops_since`] waits for further events. If a user has stopped a container at the same time as
+/// keelfs, Docker may log the user's stop a moment later.
 const EVENT_DELAY: Duration = Duration::from_secs(1);
 /// If a container has this label with the value `false`, a mount neither ends nor starts the container.
 const RESTART_LABEL: &str = "keelfs.restart";
-/// The namespaces that a container can share with another one, and their settings.
+/// The namespaces that a container can share with another one: each with its name in `/proc/PID/ns`, and the name of
+/// its setting in the output of `inspect`.
 const NAMESPACES: [(&str, &str); 3] = [("net", "NetworkMode"), ("pid", "PidMode"), ("ipc", "IpcMode")];
 const SWARM_LABEL: &str = "com.docker.swarm.service.name";
 /// The labels of containers that Swarm, Kubernetes or Nomad supervise.
@@ -49,7 +53,7 @@ pub struct Container {
     pub name: String,
     /// `running`, `paused`, `exited` and so on.
     pub status: String,
-    /// The first process of the container, or 0.
+    /// The first process of the container. The engines report 0 if the container does not run.
     pub pid: u32,
     pub exit_code: i64,
     /// The last start has failed. Podman 4.3 does not report that.
@@ -58,7 +62,7 @@ pub struct Container {
     pub may_have_lacked_volume: bool,
     /// By its policy, Podman should have restarted the container. Podman tries only once, and records no error.
     pub has_missed_restart: bool,
-    /// A user has stopped the container. `false` if the engine does not say.
+    /// For a container that is down: a user has stopped it. `false` if that cannot be known.
     pub is_stopped_by_user: bool,
     pub has_restart_policy: bool,
     /// The container was started with `--rm`.
@@ -70,7 +74,7 @@ pub struct Container {
     /// Swarm, Kubernetes or Nomad has created the container.
     pub is_supervised: bool,
     pub swarm_service: Option<String>,
-    /// The systemd unit that creates the container at each start, as that of a quadlet does.
+    /// The systemd unit that creates the container at each start, such as one that Podman's Quadlet has generated.
     pub unit: Option<String>,
     /// The time of the last start, as the engine prints it.
     started_at: String,
@@ -142,13 +146,16 @@ impl Engine {
         let sources: Vec<String> = mounts.clone().map(|mount| text(&mount["Source"])).collect();
         let joined = joined_namespaces(settings);
 
-        // Only the text of the error says why the last start has failed.
+        // Only the text of the error says why the last start has failed. The source `/` is skipped, because it would
+        // match any path in that text.
         let error = text(&state["Error"]);
         let has_error = !error.is_empty();
         let names_volume = sources.iter().any(|source| source.len() > "/".len() && error.contains(source));
-        let names_provider = joined.iter().any(|joined| error.contains(&joined.owner) || error.contains("namespace"));
+        let names_namespace = joined.iter().any(|joined| error.contains(&joined.owner) || error.contains("namespace"));
 
-        // Docker never gives up a crash loop under these policies. So if the loop has ended, a user has stopped it.
+        // Only Podman reports `StoppedByUser`. For Docker, one case can be inferred. Under these policies, Docker
+        // restarts a crashing container for ever. So if such a container has been restarted, and is now down without a
+        // failed start, a user has stopped it.
         let policy = text(&settings["RestartPolicy"]["Name"]);
         let was_looping = matches!(&*policy, "always" | "unless-stopped") && details["RestartCount"].as_u64() > Some(0);
         let is_stopped_loop = self == Engine::Docker && was_looping && !has_error;
@@ -164,7 +171,7 @@ impl Engine {
             pid: state["Pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(0),
             exit_code: state["ExitCode"].as_i64().unwrap_or(0),
             has_error,
-            may_have_lacked_volume: names_volume || names_provider,
+            may_have_lacked_volume: names_volume || names_namespace,
             has_missed_restart: self == Engine::Podman && is_restart_due(details),
             is_stopped_by_user,
             has_restart_policy,
@@ -173,7 +180,8 @@ impl Engine {
             is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
             is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
             swarm_service: label(SWARM_LABEL),
-            // podman-compose sets this label too, without a unit.
+            // podman-compose sets this label too, although no unit exists. And the label counts only on a container
+            // that is deleted by its stop, or has a restart policy, as those of Quadlet's units do.
             unit: label("PODMAN_SYSTEMD_UNIT")
                 .filter(|unit| !unit.starts_with("podman-compose@"))
                 .filter(|_| is_deleted_by_stop || has_restart_policy),
@@ -199,7 +207,8 @@ impl Engine {
         let mut command = Command::new(programs::find(self.program()).unwrap_or_else(|| self.program().into()));
         command.env("PATH", programs::search_path());
         command.env("DOCKER_HOST", DOCKER_SOCKET).env_remove("DOCKER_CONTEXT");
-        // With this variable, Podman would keep the container's monitor in the caller's service, to end with it.
+        // This variable tells Podman that it runs in a systemd service. Podman would then leave the process that
+        // monitors the container in keelfs's service, and that process would be killed when the service stops.
         command.env_remove("INVOCATION_ID");
         command
     }
@@ -221,12 +230,13 @@ fn joined_namespaces(settings: &Value) -> Vec<JoinedNamespace> {
     joined
 }
 
-/// Whether the policy of an exited Podman container asks for a restart, and its owner has certainly not stopped it.
+/// Whether the policy of an exited Podman container asks for a restart, and no user has stopped the container.
 fn is_restart_due(details: &Value) -> bool {
-    // `StoppedByUser` is missing if it is false, but also in old releases. Podman 5 is known to report it, and can be
-    // recognized because it gives the stop signal by name.
+    // A missing `StoppedByUser` means "no" in Podman 5, but says nothing in old releases, which never report it. So a
+    // restart is due only in Podman 5, which is recognized because it gives the stop signal by name, not by number.
     let tells_of_stops = details["Config"]["StopSignal"].is_string();
     let policy = &details["HostConfig"]["RestartPolicy"];
+    // A maximum of 0 means that there is no limit.
     let limit = policy["MaximumRetryCount"].as_u64().filter(|limit| *limit > 0);
     let has_retries = limit.is_none() || details["RestartCount"].as_u64() < limit;
     let is_wanted = match policy["Name"].as_str() {
@@ -252,11 +262,13 @@ impl Container {
         self.namespaces_from(other).next().is_some()
     }
 
-    /// Whether both run, but the other one has got new namespaces since this one joined them.
+    /// Whether this container is left with a former namespace of the other one. That happens if the other container is
+    /// restarted, and so gets new namespaces, while this one keeps running.
     pub fn is_left_by(&self, other: &Container) -> bool {
         let of_both = |kind| namespace_of(self.pid, kind).zip(namespace_of(other.pid, kind));
         let differs = self.namespaces_from(other).filter_map(of_both).any(|(own, others)| own != others);
-        // A program may also leave a namespace by itself, and would do so again after a restart.
+        // The namespaces also differ if a program has left its namespace by itself, which a restart would not mend. So
+        // the difference counts only if the other container has started later than this one.
         differs && other.started_at > self.started_at
     }
 
@@ -279,7 +291,8 @@ impl Container {
 
     pub fn start(&self) -> ExitResult {
         let mut command = self.engine.command();
-        // A container of Podman is a descendant of this process, and would inherit its protection.
+        // A mount's process is protected from the OOM killer. A container of Podman is a descendant of this process,
+        // and must not inherit that protection.
         oom::unprotect(&mut command);
         programs::run(command.args(["start", &self.id]), START_TIMEOUT).map(drop)
     }
@@ -291,13 +304,15 @@ impl Container {
 
     pub fn kill(&self) -> ExitResult {
         self.engine.ask(&["kill", &self.id])?;
-        // Podman returns before the container has ended. A container with `--rm` may be gone already.
+        // Podman returns before the container has ended, so wait for that. The wait fails if a container with `--rm` is
+        // gone already.
         let _ = self.engine.ask(&["wait", &self.id]);
         Ok(())
     }
 
-    /// How many runs of `docker stop` on this container have ended since `time`; 0 for Podman. This reads Docker's
-    /// events, because its state does not show a stop that is under way.
+    /// How many runs of `docker stop` on this container have ended since `time`; 0 for Podman. If that is more than
+    /// keelfs's own, a user has stopped the container too. This reads Docker's events, because the container's state
+    /// does not show a stop that is under way.
     pub fn stops_since(&self, time: SystemTime) -> usize {
         if self.engine != Engine::Docker {
             return 0;

@@ -8,7 +8,7 @@ use crate::net::NodeList;
 use std::path::PathBuf;
 
 pub const FSTAB: &str = "/etc/fstab";
-/// `mount -t fuse` puts this before the source.
+/// A line with the type `fuse` names keelfs by this prefix of its source, as in `keelfs#keel1:/`.
 pub const TYPE_PREFIX: &str = "keelfs#";
 
 /// One line of fstab(5), with its fields unescaped.
@@ -45,7 +45,7 @@ impl FstabLine {
         self.has("bind") || self.has("rbind")
     }
 
-    /// What a line of keelfs mounts.
+    /// The nodes and the directory of the tree that a line of keelfs names as its source.
     pub fn export(&self) -> Result<Export, String> {
         self.source.to_string_lossy().trim_start_matches(TYPE_PREFIX).parse()
     }
@@ -65,7 +65,8 @@ impl FstabLine {
 /// or wait for its cluster.
 pub fn lines() -> Vec<FstabLine> {
     let text = std::fs::read(FSTAB).unwrap_or_default();
-    select(&String::from_utf8_lossy(&text), settings::path_of_package("mount"))
+    let mount_of_node = settings::path_of_package("mount");
+    select(&String::from_utf8_lossy(&text), mount_of_node)
 }
 
 /// The mounts of the cluster of which `keelfs setup` has made this machine a client.
@@ -79,7 +80,8 @@ pub fn nodes_of_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 
-/// Picks [`lines`] from the text of fstab. The node's mount has no line, but may be the source of bind mounts.
+/// Picks [`lines`] from the text of fstab. `mount_of_node` is the mount point that this machine's node mounts by
+/// itself. It has no line in fstab, but may be the source of bind mounts.
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<FstabLine> {
     let (mut binds, mut mounts): (Vec<_>, Vec<_>) =
         text.lines().filter_map(FstabLine::parse).partition(FstabLine::is_bind);

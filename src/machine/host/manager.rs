@@ -1,5 +1,5 @@
-//! Requests to systemd about the units of keelfs and about the whole machine. No call waits for the job of a service or
-//! a mount; `units` has the calls that do.
+//! Requests to systemd about the units of keelfs and about the whole machine. No call here waits until a service or a
+//! mount has started or stopped; the module `units` has the calls that do.
 
 use crate::machine::error::ExitResult;
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
@@ -22,7 +22,8 @@ pub fn has_node_unit() -> bool {
     has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
 }
 
-/// Have systemd read `/etc/fstab`, and run the generator.
+/// Has systemd read `/etc/fstab` again, and run its generators. One of them is keelfs's, which orders units around the
+/// mounts.
 pub fn reload() -> ExitResult {
     programs::run(Command::new("systemctl").arg("daemon-reload"), RELOAD_TIMEOUT).map(drop)
 }
@@ -52,7 +53,8 @@ pub fn property(unit: &str, name: &str) -> ExitResult<String> {
     run("systemctl", &["show", "--value", &format!("--property={name}"), unit])
 }
 
-/// The command that starts a unit with this `UnitFileState` now, and at each boot.
+/// The shell command with which a user can start a unit now and at each boot. `file_state` is the unit's property
+/// `UnitFileState`.
 pub fn enabling_command(unit: &str, file_state: &str) -> String {
     let enable = format!("systemctl enable --now {unit}");
     match file_state {
@@ -72,7 +74,7 @@ pub fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
 
-/// Asks the running node to mount again. It uses the options that it has read at its start.
+/// Asks the running node to start its mount again. The node uses the options that it has read at its own start.
 pub fn begin_mount_of_node() -> ExitResult {
     run("systemctl", &["kill", "--kill-who=main", "--signal=USR1", "--", NODE_UNIT]).map(drop)
 }
@@ -81,7 +83,8 @@ pub fn is_shutting_down() -> ExitResult<bool> {
     Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
 }
 
-/// Whether another unit is stopping now. Units that stop after the caller's unit are only waiting.
+/// Whether systemd is stopping a unit other than [`SHUTDOWN_UNIT`], in which the caller runs. Units that are ordered to
+/// stop after the caller do not count: their jobs have the state `waiting`.
 pub fn is_stopping_others() -> ExitResult<bool> {
     let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full"])?;
     Ok(jobs.lines().any(|job| {
@@ -93,6 +96,7 @@ pub fn is_stopping_others() -> ExitResult<bool> {
 /// The process id of the node's service. `None`: the node does not run.
 pub fn node_process() -> ExitResult<Option<u32>> {
     let pid = node_property("MainPID")?;
+    // systemd shows 0 for a service without a process.
     Ok(pid.parse().ok().filter(|pid| *pid != 0))
 }
 

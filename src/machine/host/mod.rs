@@ -4,7 +4,7 @@
 //! that have volumes in the mount, and stop them through their engine. These modules find such facts and carry out such
 //! steps. Their callers decide what to do.
 //!
-//! * What should be mounted: [`export`], [`fstab`], [`mounts`], and [`containers`] for the options.
+//! * What should be mounted: [`export`], [`fstab`], [`mounts`]. The mount options for containers: [`containers`].
 //! * What the kernel shows: [`mount_table`], [`mount_users`], [`workloads`].
 //! * Requests to supervisors: [`manager`] and [`units`] for systemd, [`engines`] and [`swarm`] for containers.
 //!

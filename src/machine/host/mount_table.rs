@@ -2,10 +2,14 @@
 //!
 //! A container has its own mount namespace, which can differ from the host's in two ways that matter:
 //!
-//! * A container that started while keelfs was not mounted at `/srv/shared` has the local directory under that mount
-//!   point as its volume, and keeps it ([`MountTable::local_view`]).
+//! * keelfs is mounted at `/srv/shared`, and hides the *local directory* of that name on the host's own disk. A
+//!   container that started before keelfs was mounted has got that local directory as its volume, and keeps it. So the
+//!   container's files do not reach the cluster ([`MountTable::local_view`]).
 //! * A container keeps its volumes when the host unmounts, and so keeps the old mount alive
 //!   ([`MountTable::would_keep`]).
+//!
+//! Each entry of a table has two paths: `path` is the mount point, and `root` is the directory of the mounted file
+//! system that appears there.
 
 use crate::fuse::table::MountInfo;
 use std::path::Path;
@@ -16,12 +20,12 @@ pub type Device = (u32, u32);
 /// The mounts that one process sees.
 pub struct MountTable(pub Vec<MountInfo>);
 
-/// How a process sees the local directory under a mount of the host.
+/// How a process sees the local directory that a mount of the host hides. If both variants apply, the later one counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LocalView {
-    /// Through a volume of a directory above the mount point.
+    /// The process has a volume above the local directory, such as `/srv`.
     Above,
-    /// Its volume is that directory, or is in it.
+    /// The process has the local directory itself as a volume, or something in it.
     Inside,
 }
 
@@ -46,14 +50,15 @@ impl MountTable {
         let of_host = host.0.iter().filter(|mount| mount.device == device);
         let view = of_host.filter_map(|mount| self.view_under(mount, &host)).max()?;
 
-        // A view from above does not count if the namespace has the mount too. A machine may have mounted its local
-        // file system twice, as is usual with btrfs.
+        // A machine may have mounted its local file system twice, as is usual with btrfs. Then a process sees the local
+        // directory from above, although it has the keelfs mount too and nothing is wrong. That view does not count.
         let sees_mount = self.0.iter().any(|mount| mount.device == device);
         (view == LocalView::Inside || !sees_mount).then_some(view)
     }
 
     /// How this namespace shows the local directory that one mount of the host hides.
     fn view_under(&self, mount: &MountInfo, host: &MountTable) -> Option<LocalView> {
+        // `local` is the file system that has the mount point, and `hidden` is the mount point's path within it.
         let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
         let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
         let volumes = self.0.iter().filter(|volume| volume.device == local.device);
@@ -62,6 +67,7 @@ impl MountTable {
 
     /// How a volume shows the directory `hidden`, which is a path from the root of the volume's file system.
     fn view_through(&self, volume: &MountInfo, hidden: &Path) -> Option<LocalView> {
+        // `path` is where this namespace would see the local files. It does not see them if another mount covers that.
         let (view, path) = if volume.root.starts_with(hidden) {
             (LocalView::Inside, volume.path.clone())
         } else {
@@ -71,8 +77,9 @@ impl MountTable {
         (!is_covered).then_some(view)
     }
 
-    /// Whether this namespace would keep one of these file systems after the host has unmounted all these mounts. A
-    /// container keeps its volumes. A service with `PrivateTmp=` only has copies, which follow the host.
+    /// Whether this namespace would still have the file system of one of the mounts `of_host` after the host has
+    /// unmounted them all. That is so for the volume of a container. It is not so for a service with `PrivateTmp=`,
+    /// whose mounts are copies that the kernel unmounts together with the host's.
     pub fn would_keep(&self, of_host: &[MountInfo]) -> bool {
         let is_affected = |entry: &MountInfo| of_host.iter().any(|original| original.device == entry.device);
         self.0.iter().any(|entry| is_affected(entry) && !self.follows_host(entry, of_host))
@@ -83,6 +90,7 @@ impl MountTable {
         let is_copy_of = |original: &MountInfo| {
             original.root == entry.root && original.path.strip_prefix("/").is_ok_and(|path| entry.path.ends_with(path))
         };
+        // A mount is *linked* if the mounts and unmounts of other namespaces propagate to it.
         let gets_propagation = entry.is_linked && self.parent_of(entry).is_some_and(|parent| parent.is_linked);
         gets_propagation && of_host.iter().any(is_copy_of)
     }

@@ -25,14 +25,15 @@ impl MountUser {
         Some(MountUser { pid, name: workloads::program_of(pid)?, cgroups: cgroup::all_of(pid) })
     }
 
-    /// Whether the process is in this cgroup, or below it.
+    /// Whether the process is in this cgroup, or below it. systemd shows an empty path for a unit without processes, so
+    /// an empty path matches nothing.
     pub fn is_in(&self, cgroup: &str) -> bool {
         !cgroup.is_empty() && self.cgroups.iter().any(|path| Path::new(path).starts_with(cgroup))
     }
 
     /// The service of the system to which the process belongs.
     pub fn service(&self) -> Option<&str> {
-        // The unit is the first step of a path that is not a slice.
+        // In a path such as `/system.slice/web.service/worker`, the unit is the first name that is not a slice.
         let mut units =
             self.cgroups.iter().filter_map(|path| path.split('/').skip(1).find(|step| !step.ends_with(".slice")));
         units.find(|unit| unit.ends_with(".service"))
@@ -42,10 +43,11 @@ impl MountUser {
 /// The users of these mounts of the host, without keelfs's own processes.
 pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let servers: Vec<u32> = Daemon::all(&Service::AnyMount).iter().map(|server| server.pid).collect();
-    // The helper of a mount with `notify` is a child of the mount's process.
+    // The children of a mount's process belong to keelfs too: a mount with the option `notify` starts a helper.
     let is_server = |pid: u32| servers.contains(&pid) || parent_of(pid).is_some_and(|parent| servers.contains(&parent));
 
-    // Whether a mount namespace would keep a mount. Each is examined once, and our own keeps none.
+    // For each mount namespace: whether it would keep a copy of one of the mounts after the host has unmounted them.
+    // Each namespace is examined only once. Our own is the host's, and so keeps none.
     let mut keeps_by_namespace: BTreeMap<PathBuf, bool> = BTreeMap::new();
     if let Ok(own) = fs::read_link("/proc/self/ns/mnt") {
         keeps_by_namespace.insert(own, false);

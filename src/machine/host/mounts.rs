@@ -17,12 +17,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// `keelfs remount` locks this file.
+/// `keelfs remount` holds a lock on this file while it runs.
 pub const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
 
 /// Whether `keelfs remount` runs now.
 pub fn is_remounting() -> bool {
     let whole_file = Flock::from(FlockType::WriteLock);
+    // `fcntl_getlk` takes no lock. It only returns a lock that would conflict.
     File::open(REMOUNT_LOCK).is_ok_and(|file| matches!(fcntl_getlk(file, &whole_file), Ok(Some(_))))
 }
 
@@ -41,13 +42,13 @@ pub fn of_fstab() -> Vec<FstabLine> {
     lines
 }
 
-/// The data directory that the settings of the package name.
+/// The data directory of this machine's node: the one in its settings, or else the default.
 pub fn data_of_node() -> PathBuf {
     settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into())
 }
 
-/// The cluster of the node. This reads only the settings `data` and `tls`, so that a mistake in the others does not
-/// affect a shutdown.
+/// The cluster of this machine's node. This is also called while the machine shuts down, which a mistake in an
+/// unrelated setting must not disturb. So it reads only the settings `data` and `tls`.
 pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     let own = DataDirectory::read_identity(&data_of_node())?;
     let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
@@ -61,8 +62,11 @@ pub fn cluster_of(
     timeout: Duration,
 ) -> ExitResult<Remote> {
     let export = line.export().map_err(ExitError::failed)?;
+    // If the option `tls=` is repeated, the last one counts.
     let named = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
     let directory = named.map(PathBuf::from).or_else(|| own_keys(&export.nodes));
     let keys = client::load_keys(directory.as_deref())?;
-    Remote::to(client::look_up(&export.nodes)?, Uuid::nil(), keys, timeout)
+    // A line of fstab does not have the id of its cluster.
+    let any_cluster = Uuid::nil();
+    Remote::to(client::look_up(&export.nodes)?, any_cluster, keys, timeout)
 }

@@ -12,6 +12,7 @@ const PLANNING_SECONDS: u32 = 10;
 pub fn lacks_tasks(service: &str) -> ExitResult<bool> {
     let services = Engine::Docker.ask(&["service", "ls", "--format={{.Name}} {{.Replicas}}"])?;
     Ok(services.lines().any(|line| {
+        // A line such as `web 2/3` means that two of three tasks run.
         let fields: Vec<&str> = line.split([' ', '/']).collect();
         matches!(fields[..], [name, running, wanted, ..] if name == service && running != wanted)
     }))
@@ -21,19 +22,23 @@ pub fn lacks_tasks(service: &str) -> ExitResult<bool> {
 pub fn is_job(service: &str) -> ExitResult<bool> {
     let format = "--format={{json .Spec.Mode}} {{json .Spec.TaskTemplate.RestartPolicy}}";
     let settings = Engine::Docker.ask(&["service", "inspect", format, service])?;
+    // The mode is `ReplicatedJob` or `GlobalJob`, or the policy never restarts a task.
     Ok(settings.contains(r#"Job":"#) || settings.contains(r#""Condition":"none""#))
 }
 
-/// Make sure that a stopped task gets a successor. Under the condition `on-failure`, Swarm takes an orderly end for
-/// completion, and only an update of the whole service replaces the task.
+/// Makes sure that a task that was stopped gets a successor.
+///
+/// Usually Swarm plans a successor by itself, so this first waits for one. But under the restart condition
+/// `on-failure`, Swarm regards a task that has ended without an error as completed. Then only a forced update of the
+/// whole service replaces the task.
 pub fn replace(task: &Container, service: &str) -> ExitResult {
-    // The name of a task's container is that of its slot, a dot, and the id of the task.
+    // The container of a task is named like `web.1.ID`. A successor has the same *slot*, `web.1`, and another id.
     let (slot, id) = task.name.rsplit_once('.').unwrap_or_default();
     let is_successor = |line: &str| line.split_once(' ').is_some_and(|(name, other)| name == slot && other != id);
-    let wanted = ["--filter=desired-state=running", "--filter=desired-state=ready"];
-    let question = [&["service", "ps", "--no-trunc", "--format={{.Name}} {{.ID}}", service][..], &wanted].concat();
+    let filters = ["--filter=desired-state=running", "--filter=desired-state=ready"];
+    let list_tasks = [&["service", "ps", "--no-trunc", "--format={{.Name}} {{.ID}}", service][..], &filters].concat();
     for _ in 0..PLANNING_SECONDS {
-        if Engine::Docker.ask(&question)?.lines().any(is_successor) {
+        if Engine::Docker.ask(&list_tasks)?.lines().any(is_successor) {
             return Ok(());
         }
         std::thread::sleep(Duration::from_secs(1));

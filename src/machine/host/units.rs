@@ -2,7 +2,10 @@
 //!
 //! keelfs restarts services that have lost their mount. That is right for a daemon, but would repeat the work of a
 //! *job*, such as an import that a timer has started. systemd does not make this distinction, so [`Unit`] derives it
-//! from the unit's properties. The tasks that systemd queues, which it also calls jobs, are called *orders* here.
+//! from the unit's properties.
+//!
+//! systemd itself uses the word "job" for a queued request to start or stop a unit. Such a request is called an *order*
+//! here.
 
 use crate::machine::error::ExitResult;
 use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
@@ -23,7 +26,7 @@ pub struct Unit {
     pub state: String,
     /// The unit has exited without an error, and waits for its next start.
     pub repeats_after_success: bool,
-    /// Nothing shows that the owner wants the unit started again, and a start could repeat its work.
+    /// The unit is a job: nothing shows that it is meant to keep running, so another start could repeat its work.
     pub is_job: bool,
     /// The unit counts as active, although its command has ended.
     pub has_exited: bool,
@@ -37,7 +40,7 @@ pub struct Unit {
     pub dependents: Vec<String>,
     /// The units without which this one cannot start.
     required: Vec<String>,
-    /// An order for this unit waits for other units.
+    /// systemd has an order for this unit that it has not completed, such as a start that waits for other units.
     is_queued: bool,
 }
 
@@ -46,8 +49,9 @@ impl Unit {
         matches!(&*self.state, "active" | "activating" | "reloading")
     }
 
-    /// Whether a restart could repeat work that is under way. A job that stays active after its command does not count:
-    /// it stands for a state or a daemon, which should be restarted together with the units that it requires.
+    /// Whether a restart could repeat work that is under way. A job whose command has ended, but which remains active,
+    /// does not count. Such a unit stands for something that its command has set up, and should be restarted together
+    /// with the units that it requires.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }
@@ -61,13 +65,16 @@ impl Unit {
         let list = |name: &str| value(name).split_whitespace().map(unquoted).collect::<Vec<_>>();
 
         let is_daemon = if value("Type") == "oneshot" {
-            // Such a unit starts and stops a daemon that runs elsewhere, as with `docker compose up --detach`.
+            // A one-shot unit that remains active and has a stop command controls a daemon that runs elsewhere, as
+            // with `docker compose up --detach`.
             value("RemainAfterExit") == "yes" && !value("ExecStop").is_empty()
         } else {
-            // A daemon runs whenever another unit does, not when a person or a timer asks for it.
-            let owners = ["WantedBy", "RequiredBy", "TriggeredBy"].map(list).concat();
-            value("UnitFileState").starts_with("enabled")
-                || owners.iter().any(|owner| matches!(owner.rsplit('.').next(), Some("target" | "service" | "socket")))
+            // A daemon is enabled, or is started by a target, a service or a socket. A job is started by a person or a
+            // timer.
+            let starters = ["WantedBy", "RequiredBy", "TriggeredBy"].map(list).concat();
+            let starts_daemons =
+                |unit: &String| matches!(unit.rsplit('.').next(), Some("target" | "service" | "socket"));
+            value("UnitFileState").starts_with("enabled") || starters.iter().any(starts_daemons)
         };
 
         (value("LoadState") == "loaded").then(|| Unit {
@@ -86,7 +93,8 @@ impl Unit {
     }
 }
 
-/// The state of those of these units that are installed. Templates, such as `web@.service`, have none.
+/// The state of each of these units that is installed. Templates, such as `web@.service`, have no state, and are
+/// skipped.
 pub fn show(names: &[String]) -> ExitResult<Vec<Unit>> {
     let names: Vec<_> = names.iter().filter(|name| !name.contains("@.")).collect();
     if names.is_empty() {
@@ -130,8 +138,8 @@ fn follow(mut names: Vec<String>, next: fn(&Unit) -> Option<&Vec<String>>) -> Ex
     Ok(found)
 }
 
-/// Run `systemctl VERB`, and wait for the result. All units are one transaction, so their order holds. After the limit,
-/// this fails, and systemd continues.
+/// Runs `systemctl VERB` on these units, and waits for the result. systemd gets all units in one transaction, so it
+/// keeps to the sequence that their dependencies demand. After `limit`, this fails, but systemd continues.
 pub fn order(verb: &str, names: &[String], limit: Duration) -> ExitResult {
     if names.is_empty() {
         return Ok(());
@@ -147,15 +155,18 @@ pub fn begin(verb: &str, names: &[&str]) -> ExitResult {
     programs::run(Command::new("systemctl").args([verb, "--no-block", "--"]).args(names), ANSWER_TIMEOUT).map(drop)
 }
 
-/// Start a unit, even if it or a unit that it requires has reached its start limit, and do not wait.
+/// Starts a unit, and does not wait. systemd refuses to start a unit that has failed too often, so this first resets
+/// the failures of the unit and of the units that it requires.
 pub fn begin_anew(name: &str) -> ExitResult {
-    let failed = failed_with_required(name)?.into_iter().map(|unit| unit.name);
-    // This fails for a unit that systemd has unloaded, and such a unit has no failure to forget.
-    let _ = order("reset-failed", &Vec::from_iter(failed.chain([name.into()])), ANSWER_TIMEOUT);
+    let mut to_reset: Vec<String> = failed_with_required(name)?.into_iter().map(|unit| unit.name).collect();
+    to_reset.push(name.into());
+    // The reset fails for a unit that systemd has unloaded, but such a unit has no failure to forget.
+    let _ = order("reset-failed", &to_reset, ANSWER_TIMEOUT);
     begin("start", &[name])
 }
 
-/// End a job as failed. After a mere stop, it could look completed.
+/// Ends a job so that it counts as failed. It is killed before the stop, because after a mere stop it could look
+/// completed.
 pub fn abort(name: &str) -> ExitResult {
     // This fails if the job has just ended.
     let _ = programs::run(Command::new("systemctl").args(["kill", "--signal=KILL", "--", name]), ANSWER_TIMEOUT);
@@ -167,15 +178,18 @@ pub fn has_any_failed() -> bool {
     order("is-failed", &["*".into()], ANSWER_TIMEOUT).is_ok()
 }
 
-/// Whether the unit is down although the last order was to start it. Only the journal knows that: a unit also counts as
-/// failed after a stop that took too long, and stays inactive if a unit that it requires has failed.
+/// Whether the unit is down although the last order was to start it.
+///
+/// The unit's state alone does not show that. A unit is also `failed` after a stop that took too long. And it stays
+/// `inactive` if its start was given up because a required unit had failed. So this reads the last order from the
+/// journal.
 pub fn is_down_against_orders(unit: &Unit) -> ExitResult<bool> {
     let mut command = Command::new("journalctl");
     command.args(["--boot", "--quiet", "--lines=1", "--output=json", "_PID=1", &format!("UNIT={}", unit.name)]);
     command.args(["JOB_TYPE=start", "JOB_TYPE=restart", "JOB_TYPE=stop"]);
-    let job: Value = serde_json::from_str(&programs::run(&mut command, ANSWER_TIMEOUT)?).unwrap_or_default();
-    let is_start = job["JOB_TYPE"] == "start" || job["JOB_TYPE"] == "restart";
-    Ok(is_start && (unit.state == "failed" || job["JOB_RESULT"] == "dependency"))
+    let last: Value = serde_json::from_str(&programs::run(&mut command, ANSWER_TIMEOUT)?).unwrap_or_default();
+    let is_start = last["JOB_TYPE"] == "start" || last["JOB_TYPE"] == "restart";
+    Ok(is_start && (unit.state == "failed" || last["JOB_RESULT"] == "dependency"))
 }
 
 #[cfg(test)]

@@ -5,10 +5,11 @@
 //! processes belong together, and can kill them, in the same way for all engines.
 //!
 //! A *container* is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them.
-//! A *listed service* is the cgroup of a service in `/etc/keelfs/containers`, without the containers inside it.
+//! A *listed service* is the cgroup of a service that the administrator has named in `/etc/keelfs/containers`, without
+//! the containers inside it.
 //!
-//! Never a workload: a login, an engine, and a cgroup that contains process 1, this process, a node, a mount, or a
-//! process outside our pid namespace.
+//! Workloads may be killed, so these never count as workloads: a login, a container engine, and a cgroup that contains
+//! process 1, this process, a node, a mount, or a process outside our pid namespace.
 //!
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 
@@ -176,18 +177,21 @@ pub fn cgroup_count() -> Option<u32> {
 
 /// A mount of cgroup v2.
 struct Hierarchy {
+    /// The mount point, such as `/sys/fs/cgroup`.
     directory: PathBuf,
-    /// The cgroup that it shows, as a path in our cgroup namespace.
+    /// The cgroup that the mount point shows, as a path in our cgroup namespace.
     root: PathBuf,
 }
 
 impl Hierarchy {
-    /// Finds the mount that shows the most cgroups. A mount from outside our cgroup namespace does not count, because
-    /// it does not tell where our cgroups are.
+    /// Finds the mount that shows the most cgroups.
     fn find() -> Option<Hierarchy> {
         let MountTable(mut mounts) = MountTable::own();
         mounts.retain(|mount| mount.fs_type == "cgroup2");
-        mounts.retain(|mount| !mount.root.starts_with("/..") && device_of(&mount.path) == Some(mount.device));
+        // A root that begins with `/..` is outside our cgroup namespace, and does not tell where our cgroups are.
+        mounts.retain(|mount| !mount.root.starts_with("/.."));
+        // If the mount point has another device, a later mount covers this one.
+        mounts.retain(|mount| device_of(&mount.path) == Some(mount.device));
         let widest = mounts.into_iter().min_by_key(|mount| mount.root.components().count())?;
         Some(Hierarchy { directory: widest.path, root: widest.root })
     }
@@ -201,6 +205,7 @@ impl Hierarchy {
 
 /// The cgroup and the kind of the workload to which the cgroup at `path` belongs. `listed` has the listed units.
 fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, WorkloadKind)> {
+    // Such a cgroup is outside our cgroup namespace.
     if path.starts_with("/..") {
         return None;
     }
@@ -210,21 +215,23 @@ fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, Workload
         return Some((cgroup, WorkloadKind::Container { id: id.into() }));
     }
 
-    // The service is the outermost cgroup that is not a slice. Units further down belong to another manager: that of a
-    // user, or of a nested machine.
+    // systemd groups its units in slices, so the service is the outermost cgroup that is not a slice. Units further
+    // down belong to another instance of systemd: that of a user, or of a nested machine.
     let (cgroup, name) = named.iter().rfind(|(_, name)| !name.ends_with(".slice"))?;
-    // systemd escapes names that could be those of the kernel's files.
+    // systemd puts `_` before a name that could be that of one of the kernel's files in a cgroup, such as
+    // `cpu.service`.
     let unit = name.strip_prefix('_').unwrap_or(name);
     is_listed_service(unit, listed).then(|| (*cgroup, WorkloadKind::Service { unit: unit.into() }))
 }
 
+/// Whether the unit is a listed service that keelfs may kill. The list may name an instance such as `web@1.service` by
+/// its template, `web@.service`.
 fn is_listed_service(unit: &str, listed: &[String]) -> bool {
     let Some(name) = unit.strip_suffix(".service") else { return false };
-    let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
     if containers::must_keep_running(unit) {
         return false;
     }
-    let template = name.contains('@').then(|| format!("{stem}@.service"));
+    let template = name.split_once('@').map(|(stem, _instance)| format!("{stem}@.service"));
     listed.iter().any(|entry| entry == unit || Some(entry) == template.as_ref())
 }
 
@@ -255,7 +262,9 @@ pub struct DeviceUse {
 }
 
 impl DeviceUse {
-    /// Whether this mount only repeats one of these, as in a copy of their table or in a view of their whole tree.
+    /// Whether this mount only repeats one of the machine's mounts, `originals`, and so is no volume. Such a mount has
+    /// the same device, and its path ends in the original path: `/srv/shared` in a copy of the machine's mount
+    /// namespace, or `/host/srv/shared` in a container that sees all files of the machine.
     pub fn mirrors(&self, originals: &[DeviceUse]) -> bool {
         let Some(point) = &self.mount_point else { return false };
         let originals = originals.iter().filter(|original| original.device == self.device);
@@ -289,14 +298,14 @@ pub fn mounts_of(pid: u32) -> Vec<DeviceUse> {
     MountTable::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
 }
 
-/// The files and directories of this live mount that a process has as volumes. A volume stays with its inode, even if a
-/// restore gives the path to another inode.
+/// The inodes that a process has as volumes from the keelfs mount with this device. The caller can check whether they
+/// still exist: a volume stays with its inode, even if a restore gives the volume's path to another inode.
 pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
-    // In `.snapshots`, the kernel has other inode numbers than the cluster.
+    // Volumes in `.snapshots` are left out, because there the kernel has other inode numbers than the cluster.
     let is_in_snapshots = |mount: &MountInfo| mount.root.iter().any(|name| name.as_encoded_bytes() == SNAPSHOTS_NAME);
-    let MountTable(mut live) = table_of(pid);
-    live.retain(|mount| mount.device == device && !is_in_snapshots(mount));
-    let is_live = |volume: &DeviceUse| live.iter().any(|mount| volume.mount_point.as_ref() == Some(&mount.path));
+    let MountTable(mut entries) = table_of(pid);
+    entries.retain(|entry| entry.device == device && !is_in_snapshots(entry));
+    let is_wanted = |volume: &DeviceUse| entries.iter().any(|entry| volume.mount_point.as_ref() == Some(&entry.path));
 
     // A volume inside another one is left out, because the lookup of its path would be a request to the mount.
     let mounts = mounts_of(pid);
@@ -304,7 +313,9 @@ pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
         |volume: &DeviceUse| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));
 
     let of_machine = mounts_of(std::process::id());
-    let volumes = mounts.iter().filter(|mount| is_live(mount) && !is_nested(mount) && !mount.mirrors(&of_machine));
+    let volumes = mounts.iter().filter(|mount| is_wanted(mount) && !is_nested(mount) && !mount.mirrors(&of_machine));
+
+    // The path of a volume leads to another device if a later mount covers the volume.
     let found = volumes.filter_map(|volume| statx(CWD, &volume.link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok());
     found.filter(|file| (file.stx_dev_major, file.stx_dev_minor) == device).map(|file| Ino(file.stx_ino)).collect()
 }
@@ -344,8 +355,8 @@ pub fn device_of(path: &Path) -> Option<Device> {
     Some((found.stx_dev_major, found.stx_dev_minor))
 }
 
-/// The directory in `/proc` that shows the files and mounts of a process. Once the first thread of the process has
-/// ended, that is the directory of another thread.
+/// The directory in `/proc` that shows the files and mounts of a process. That is `/proc/PID`, unless the first thread
+/// of the process has ended. Then only the directories of the remaining threads show them.
 fn directory_of(pid: u32) -> PathBuf {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let has_ended = |thread: &Path| thread.join("ns/mnt").read_link().is_err();
@@ -362,7 +373,8 @@ fn start_of(pid: u32) -> Option<Duration> {
     Some(Duration::from_millis(ticks * TICK.as_millis() as u64))
 }
 
-/// Whether the process or this machine has mounted the device with another type than keelfs.
+/// Whether the device belongs to another file system than keelfs, according to the mounts of the process or of this
+/// machine. The kernel reuses device numbers, so the number of a former keelfs mount may mean something else by now.
 pub fn is_other_file_system(pid: u32, device: Device) -> bool {
     let tables = [table_of(pid), MountTable::own()];
     tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_ours())
