@@ -42,14 +42,15 @@ impl Authority<'_> {
         (1..u32::MAX).map(|number| format!("key-{number}")).find(is_unused).unwrap_or_default()
     }
 
-    /// Issue a certificate into the empty directory `to`, and record it. With a `limit`, it is a scoped certificate.
-    /// Returns the path of the recorded copy.
+    /// Issues a certificate into the empty directory `to`, and keeps a copy under `name`. With a `limit`, it is a
+    /// scoped certificate. Returns the path of the copy.
     pub fn issue(&self, name: &str, role: Role, limit: Option<&Limit>, to: &Path) -> ExitResult<PathBuf> {
         match limit {
             Some(limit) => keys::issue_scoped(self.directory(), to, limit)?,
             None => keys::issue(self.directory(), to, role)?,
         }
         let certificate = record(self.directory(), name, to)?;
+        // The new certificate directory also gets a file with the certificate's name.
         durable::replace(&to.join(NAME), name.as_bytes(), 0o600)
             .context(|| format!("cannot write to {}", to.display()))?;
         Ok(certificate)
@@ -86,11 +87,14 @@ pub struct StagingDirectory {
 }
 
 impl StagingDirectory {
-    /// Creates an empty directory beside `target`. Its name is always the same, so that this deletes the directory of a
-    /// process that was killed, which may contain a private key. So the caller must keep other processes out.
+    /// Creates an empty directory beside `target`.
+    ///
+    /// A process that is killed leaves its staging directory behind, perhaps with a private key in it. The directory
+    /// always has the same name, so that the next call finds and deletes it. For the same reason, the caller must make
+    /// sure that no other process is using a staging directory there, for example by a lock.
     pub fn of(target: &Path) -> ExitResult<StagingDirectory> {
         let parent = target.parent().unwrap_or(target);
-        // If the old directory stays, the creation below fails.
+        // An error can be ignored here: if a leftover directory stays, the creation below fails.
         let _ = fs::remove_dir_all(parent.join(STAGING_NAME));
         let mut builder = tempfile::Builder::new();
         builder.prefix(STAGING_NAME).rand_bytes(0).permissions(Permissions::from_mode(0o700));
@@ -105,7 +109,8 @@ impl StagingDirectory {
         self.directory.path()
     }
 
-    /// Replaces the existing target in one step, and deletes the old directory.
+    /// Swaps this directory with the existing target in one step. The former target then has the staging name, and so
+    /// is deleted when `self` is dropped.
     pub fn exchange(self) -> ExitResult {
         let what = || format!("cannot replace {}", self.target.display());
         renameat_with(CWD, self.path(), CWD, &self.target, RenameFlags::EXCHANGE).context(what)?;

@@ -19,6 +19,7 @@ use std::path::Path;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The beginning of an invitation's text.
 const MARK: &str = "keelfs-invitation-1:";
 /// The most input that is read. With the longest list of revoked certificates, an invitation has 1.4 MiB.
 const BYTES_MAX: u64 = 8 << 20;
@@ -39,7 +40,8 @@ pub struct Invitation {
     /// The inviting machine was set up with `--containers`.
     #[serde(default)]
     pub containers: bool,
-    /// The main mount options of the inviting machine, separated by commas. They are only reported.
+    /// The main mount options of the inviting machine, separated by commas. The new machine does not apply them, but
+    /// warns if it lacks one.
     #[serde(default)]
     pub options: String,
     /// The new node is a witness.
@@ -64,8 +66,9 @@ impl Invitation {
         Ok(Invitation { cluster, nodes, containers, options: String::new(), witness: false, files })
     }
 
-    /// Makes the new machine trust all CAs that `keys` trusts. The cluster may have others than the inviting one.
-    pub fn trust_as(&mut self, keys: &Keys) {
+    /// Makes the new machine trust all CAs that `keys` trusts. The cluster may have other CAs besides the one that has
+    /// issued this invitation.
+    pub fn trust_authorities_of(&mut self, keys: &Keys) {
         self.files.insert("ca.pem".into(), keys.authorities());
     }
 
@@ -76,6 +79,7 @@ impl Invitation {
 
     /// Reads an invitation from a file, or from standard input if the path is `-`.
     pub fn read(from: &Path) -> ExitResult<Invitation> {
+        // The user has given the invitation itself in place of a path.
         if from.to_string_lossy().contains(MARK) {
             return Err(ExitError::usage(
                 "--invitation takes a file, or - for standard input. Other users can read arguments: revoke this invitation \

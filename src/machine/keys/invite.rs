@@ -12,8 +12,8 @@ use crate::net::{Limit, Role};
 use crate::timing::MAJORITY_TIMEOUT;
 use std::path::Path;
 
-/// Creates an invitation, and returns it with the name of its certificate. By default, that is an unused name. With a
-/// `limit`, the certificate is scoped.
+/// Creates an invitation, and returns it with the name of its certificate. Without a `name`, an unused one such as
+/// `key-2` is chosen. With a `limit`, the certificate is scoped.
 pub async fn create(
     authority: &Authority<'_>,
     remote: &Remote,
@@ -26,34 +26,41 @@ pub async fn create(
     let nodes = roster.nodes.values().filter_map(|entry| entry.member.address.parse().ok()).collect();
     let mut registry = Registry::of_cluster(remote, authority).await?;
 
-    // The CA's lock and the file with the private key must both be gone before this process waits for a node, or for
-    // the reader of its output.
+    // Issue the certificate into a temporary directory, and read it from there into the invitation. The lock keeps
+    // other processes from using the same temporary directory, or choosing the same name.
     let directory = authority.directory();
     let lock = durable::lock(directory).context(|| format!("cannot use {}", directory.display()))?;
     let staged = StagingDirectory::of(&directory.join("keys"))?;
     let name = name.unwrap_or_else(|| authority.unused_name(&registry.ledger));
     let certificate = authority.issue(&name, role, limit, staged.path())?;
     let mut invitation = Invitation::new(cluster, nodes, staged.path())?;
+
+    // This process may now wait for long, for a node or for the reader of its output. Meanwhile the new private key
+    // must not lie on the disk, and the CA must not stay locked.
     drop(staged);
     drop(lock);
 
-    // Nodes of earlier releases do not record the uses of a certificate.
+    // A certificate is *tracked* if all nodes record its uses from the start, so that the ledger can show that it is
+    // unused. Nodes of earlier releases record no uses.
     let is_tracked = !registry.has_old_nodes();
     registry.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
+
+    // The cluster may have other CAs besides this one, so the new machine must trust all that this machine trusts.
     if let Some(keys) = remote.keys() {
-        invitation.trust_as(keys);
+        invitation.trust_authorities_of(keys);
     }
     Ok((name, invitation))
 }
 
-/// Tell the cluster of this machine about a certificate that was made without an invitation. So it can be revoked by
-/// its name even after this machine is lost.
+/// Adds a certificate that was made without an invitation to the ledger of this machine's cluster. Then the certificate
+/// can be revoked by its name even if this machine is lost.
 pub async fn announce(local: &Local, name: &str, certificate: &Path) -> ExitResult {
     if local.cluster()?.is_none() {
         return Ok(());
     }
     let remote = Remote::of_machine(local, None, MAJORITY_TIMEOUT)?;
     if let Some(mut registry) = Registry::of_nodes(&remote).await? {
+        // The ledger may lack earlier uses of this certificate.
         let is_tracked = false;
         registry.record(name, invitation_entry(name, certificate, is_tracked)?).await;
     }

@@ -5,7 +5,8 @@
 //! ([`revoke`]).
 //!
 //! Each name is recorded twice: in the CA's directory ([`authority`]), and in the ledger of the nodes ([`registry`]).
-//! So a revocation works from another copy of the CA, and can also be prepared while no node responds.
+//! With the ledger, a copy of the CA on another machine can revoke a certificate that it has not issued. With the CA's
+//! directory, a revocation can be prepared while no node responds.
 
 pub mod authority;
 pub mod invitation;

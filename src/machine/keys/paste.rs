@@ -1,4 +1,7 @@
 //! Reads an invitation from standard input, where a person may paste it: at a terminal, or through ssh without one.
+//!
+//! A person who pastes does not close the input afterwards. So the reading also ends when the input pauses, if the
+//! invitation is complete by then.
 
 use crate::machine::console::warn;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -22,11 +25,13 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
     }
 
     let mut bytes = Vec::new();
+    // The number of pauses in a row since the last input.
     let mut pauses = 0;
     while (bytes.len() as u64) < bytes_max {
         let ready = poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], Some(&PAUSE))?;
         if ready == 0 {
             pauses += 1;
+            // Each case applies to one count only, so that a long silence does not repeat a message.
             match pauses {
                 1 if is_complete(&bytes) => break,
                 2 if !bytes.is_empty() => warn("the invitation is incomplete: paste the rest, or press Ctrl-C"),
@@ -40,7 +45,7 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
         let mut buffer = [0; 4096];
         let count = rustix::io::read(stdin(), &mut buffer)?;
         bytes.extend(&buffer[..count]);
-        // The prepared terminal passes Ctrl-C and Ctrl-D on as ordinary bytes.
+        // `Terminal::prepare` has turned off the special keys, so Ctrl-C and Ctrl-D arrive as ordinary bytes.
         let has_end_key = terminal.is_some() && buffer.iter().any(|byte| END_KEYS.contains(byte));
         if count == 0 || has_end_key {
             break;
@@ -66,7 +71,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // What was not read must not reach the shell.
+        // `Flush` discards the unread input. It may be a part of the secret, which must not reach the shell.
         let _ = tcsetattr(stdin(), OptionalActions::Flush, &self.0);
     }
 }

@@ -1,10 +1,11 @@
 //! The [ledger](Ledger) as `keelfs invite` sees it: all that the running nodes and this copy of the CA know.
 //!
-//! The ledger is not replicated by Raft. So this module asks each node for its copy, merges the copies, and sends each
-//! new entry to each node.
+//! The ledger's entries are invitations, which give a certificate its name, and the CA's signed lists of revoked
+//! certificates. They are no entries of the Raft log. So this module asks each node for its copy of the ledger, merges
+//! the copies, and sends each new entry to each node.
 //!
-//! Each run also gives the nodes what only the CA knows. So the records of earlier releases reach the cluster, and so
-//! does a revocation that was made without a connection.
+//! The CA's directory may have entries that the nodes lack: invitations from earlier releases, or a revocation that was
+//! made without a connection to the cluster. So [`Registry::import`] sends those to the nodes too.
 
 use super::authority::Authority;
 use crate::machine::console::warn;
@@ -57,7 +58,7 @@ impl Registry {
     pub async fn of_nodes(remote: &Remote) -> ExitResult<Option<Registry>> {
         let roster = remote.roster().await?;
         let Some(keys) = remote.keys() else { return Ok(None) };
-        // Each answer is merged into the ledger of `keys`.
+        // `keys`, this process's certificate, carries a copy of the ledger. `ask` merges each node's answer into it.
         let nodes = join_all(roster.nodes.iter().map(|(id, member)| AskedNode::ask(remote, keys, *id, member))).await;
         Ok(Some(Registry { ledger: Ledger::clone(&keys.ledger()), nodes }))
     }
@@ -73,7 +74,7 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Add the CA's revocations and invitations, and send them to the nodes.
+    /// Adds the revocations and invitations in the CA's directory to the merged ledger, and sends them to the nodes.
     pub async fn import(&mut self, authority: &Authority<'_>) -> ExitResult {
         let own = ledger_of(authority.directory())?;
         if !own.shares_authority(&self.ledger) {
@@ -85,11 +86,13 @@ impl Registry {
         }
 
         for list in own.entries(LedgerPart::Revocations) {
-            // Send the list even if the ledger has it already: the ledger may have it only from this machine's files.
-            self.tell(&list).await;
+            // The merged ledger includes this machine's own files, so the nodes may lack a list that the ledger has
+            // already. Therefore each list is sent, new or not.
+            self.send_to_all(&list).await;
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
         }
         for (name, certificate) in authority.invited()? {
+            // The nodes may not have recorded all uses of a certificate that was issued earlier.
             let is_tracked = false;
             self.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
         }
@@ -100,15 +103,16 @@ impl Registry {
     /// failure is only a warning.
     pub async fn record(&mut self, name: &str, invitation: Entry) {
         match self.ledger.add(invitation.clone()) {
-            Ok(true) => self.tell(&invitation).await,
+            // `add` returns whether the entry is new.
+            Ok(true) => self.send_to_all(&invitation).await,
             Ok(false) => {}
             Err(why) => warn(&format!("cannot record the certificate named {name}: {why}")),
         }
     }
 
-    /// Send an entry to all nodes.
-    async fn tell(&mut self, entry: &Entry) {
-        join_all(self.nodes.iter_mut().map(|node| node.tell(entry.clone()))).await;
+    /// Sends an entry to all nodes. A failure is recorded in the node's `contact`.
+    async fn send_to_all(&mut self, entry: &Entry) {
+        join_all(self.nodes.iter_mut().map(|node| node.send(entry.clone()))).await;
     }
 
     /// Whether a node runs a release that has no ledger.
@@ -138,7 +142,7 @@ impl AskedNode {
         AskedNode { id, name, address: entry.member.address.clone(), is_voter: entry.voter, contact: contact.await }
     }
 
-    async fn tell(&mut self, entry: Entry) {
+    async fn send(&mut self, entry: Entry) {
         let Ok(contact) = &self.contact else { return };
         if let Err(why) = gossip::tell(&contact.link, entry, Instant::now() + ANSWER_TIME).await {
             self.contact = Err(why);

@@ -29,19 +29,22 @@ pub struct Revocation {
     pub has_old_nodes: bool,
 }
 
-/// Revokes all certificates with this name. If no cluster was found, they are still revoked in the CA.
+/// Revokes all certificates with this name. `remote` is the cluster, or the reason why none was found. Without a
+/// cluster, the certificates are still revoked in the CA.
 pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
-    // Learn what the nodes know, or else why they cannot be asked.
+    // Ask the nodes which of them are ready to store changes, and merge their ledgers with the CA's into a `Registry`.
     let (readiness, of_cluster) = match &remote {
         Ok(remote) => tokio::join!(readiness_of(remote), Registry::of_cluster(remote, authority)),
         Err(error) => (None, Err(error.clone())),
     };
+
+    // If no node could be asked, continue with what the CA alone knows, and keep the reason.
     let (mut registry, why_unreached) = match of_cluster {
         Ok(registry) if registry.nodes.is_empty() => {
             (registry, Some("no node was asked, because this command has no certificate".into()))
         }
         Ok(registry) => (registry, None),
-        // The CA may be kept on a machine that knows no cluster.
+        // `Usage` means that this machine knows no cluster, as is possible on a machine that only keeps the CA.
         Err(ExitError { exit: Exit::Usage | Exit::Unavailable, message }) => {
             (Registry::of_authority(authority).await?, Some(message))
         }
@@ -61,7 +64,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
         return Err(undelivered(&list, count));
     }
 
-    // Deliver the new list: an import sends the CA's revocations to the nodes.
+    // Deliver the new list: `import` reads the CA's directory again, and sends its revocations to the nodes.
     warn_of_running_nodes(&registry, &serials);
     registry.import(authority).await?;
     check_delivery(&registry, name)?;
@@ -106,7 +109,8 @@ fn check_safe(
 ) -> Result<(), String> {
     let stays = |node: &AskedNode| runs(node) && !runs_with(node, serials);
     let is_revoked = |id| registry.nodes.iter().any(|node| node.id == id && runs_with(node, serials));
-    // Reads need a majority that runs. Changes need a majority that is ready, too.
+    // Reads need a majority of running nodes. Changes need a majority of *ready* nodes, which are also neither full nor
+    // far behind. Either majority matters only if the cluster has it now, and would lose it by the revocation.
     let stops_reads = registry.is_majority(runs) && !registry.is_majority(stays);
     let stops_changes = readiness.has_majority() && !readiness.has_majority_without(is_revoked);
 
@@ -122,8 +126,9 @@ fn check_safe(
     }
 }
 
-/// Warns of each node that runs with a revoked certificate, as a node does that has moved from the named host. That is
-/// no reason to refuse the revocation, because a thief could move a node too.
+/// Warns of each node that runs with a revoked certificate. For example, a node may have moved from the named host to
+/// another one, and kept its certificate. That is no reason to refuse the revocation, because it may be a thief who has
+/// moved the node.
 fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
     for node in &registry.nodes {
         if runs_with(node, serials) {
@@ -141,6 +146,7 @@ fn runs_with(node: &AskedNode, serials: &[Serial]) -> bool {
     node.contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial))
 }
 
+/// Whether the node has responded, even if with an error.
 fn runs(node: &AskedNode) -> bool {
     !matches!(node.contact, Err(GossipError::NoResponse(_)))
 }
@@ -150,7 +156,8 @@ fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     for AskedNode { name, address, contact, .. } in &registry.nodes {
         match contact {
             Ok(_) => {}
-            // The usual case after the loss of a machine. That node cannot return.
+            // The revoked machine itself does not respond, as is usual after its loss. It cannot return, so it needs no
+            // warning.
             Err(GossipError::NoResponse(_)) if is_called(address, revoked_name) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
             Err(GossipError::Unsupported) => {
