@@ -1,8 +1,11 @@
-//! The time at which the command of `keelfs lock` must have ended: a timer that the holder sets, and its guard reads.
+//! The time at which the command of `keelfs lock` must have ended, because the lock may expire afterwards.
 //!
-//! A holder that is stopped cannot renew its lock. Normally a second timer then kills the holder, and the guard notices
-//! that death. But the kernel drops the `SIGKILL` of a timer for the first process of a pid namespace
-//! (`sig_task_ignored` in kernel/signal.c). So the guard must know the deadline itself.
+//! Two processes share this deadline. The *holder*, `keelfs lock` itself, renews the lock and moves the deadline. Its
+//! child, the *guard*, runs the command, and kills the command when no time is left.
+//!
+//! A holder that is stopped cannot renew its lock. Normally another timer (see `job`) then kills the holder, and the
+//! guard notices that death. But if the holder is the first process of a pid namespace, the kernel drops the `SIGKILL`
+//! of that timer (`sig_task_ignored` in kernel/signal.c). So the guard must know the deadline itself.
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::time::{
@@ -25,7 +28,8 @@ impl Deadline {
         Ok(Deadline(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::empty())?))
     }
 
-    /// Lets the guard that this command starts [inherit](Deadline::inherit) the timer.
+    /// Tells the guard, which is about to be started, the number of the descriptor that it will
+    /// [inherit](Deadline::inherit).
     pub fn share_with(&self, guard: &mut Command) {
         guard.env(VARIABLE, self.0.as_raw_fd().to_string());
     }
@@ -36,6 +40,7 @@ impl Deadline {
         let number = number.filter(|number| *number >= 0).ok_or(ErrorKind::NotFound)?;
         // SAFETY: the holder has left this descriptor open, and nothing else in this process uses it.
         let timer = unsafe { OwnedFd::from_raw_fd(number) };
+        // The guard's command must not inherit the timer in turn.
         fcntl_setfd(&timer, FdFlags::CLOEXEC)?;
         Ok(Deadline(timer))
     }

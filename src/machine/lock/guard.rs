@@ -1,15 +1,18 @@
-//! The *guard*: the process between the holder (`keelfs lock`) and its command. It ends when all processes of the
-//! command have ended, and kills them if the holder dies or misses its deadline.
+//! The *guard*: the process between `keelfs lock`, the *holder* of the lock, and the user's *command*. The guard ends
+//! when all processes of the command have ended. It kills them if the holder dies, or has not renewed the lock by its
+//! deadline.
 //!
 //! For example, the command is a shell script that starts a program in the background, and ends. The program is now an
-//! *orphan*, and may still use what the lock protects. The guard is a subreaper, so orphans become its children. It
-//! finds them in any group or process session, and waits for them. A *sid* is the id of such a session: see setsid(2).
+//! *orphan*, a process whose parent has ended, and may still use what the lock protects. The guard is a subreaper, so
+//! orphans become its children. It finds them in any process group or process session, and waits for them. A *sid* is
+//! the id of a process session: see setsid(2).
 //!
-//! The exception is a *daemon*, which does not belong to the command: an orphan in another process session. But if a
-//! signal has ended its parent, the orphan has not detached on purpose, and still belongs to the command.
+//! The exception is a *daemon*: an orphan in another process session than the guard's. A daemon has detached on
+//! purpose, so the guard neither waits for it nor kills it. But if a signal has ended the parent, the orphan has not
+//! detached on purpose, and still belongs to the command.
 //!
-//! On a terminal, the command stays in the process group of `keelfs lock`, as with flock(1). Elsewhere it gets its own,
-//! which the kernel kills even if both processes of keelfs die together.
+//! On a terminal, the command stays in the holder's process group, as with flock(1). Without a terminal, the command
+//! gets a group of its own, which the kernel kills even if the holder and the guard die together.
 
 use super::deadline::{self, Deadline};
 use super::processes::{Process, descendants, own_pid, own_sid, send, sid_of};
@@ -29,55 +32,64 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The signals that the holder passes on to the command. Each comes with a value that is set if the terminal sent it.
+/// The signals that the holder passes on to the guard, and the guard to the command. The holder attaches a value to the
+/// signal, which is not null if the terminal has sent the signal.
 pub const PASSED: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The signals with which a terminal stops a process group.
 pub const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
-/// The signals by which the holder orders the guard to send `SIGTERM` and `SIGKILL` to all processes of the command.
+/// With this signal, the holder orders the guard to send `SIGTERM` to all processes of the command.
 pub const TERMINATE_ALL: Signal = Signal::ALARM;
+/// With this signal, the holder orders the guard to kill all processes of the command. The kernel sends the same signal
+/// when the holder dies.
 pub const KILL_ALL: Signal = Signal::VTALARM;
 
 /// The longest wait for a signal, before the guard checks its processes again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// An orphan counts as a daemon after one to two times this. If a signal has ended its parent, the guard gets that
-/// signal sooner.
-const DAEMON_TIME: Duration = Duration::from_secs(1);
-/// From fcntl.h.
+/// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. If a
+/// signal has ended the orphan's parent, this delay lets the guard learn of that signal first.
+const DAEMON_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The request of fcntl(2) that chooses the signal for a descriptor's events. The number is from fcntl.h.
 const F_SETSIG: libc::c_int = 10;
 
 // Exit codes, as shells use them.
 const EXIT_CANNOT_RUN: i32 = 126;
 const EXIT_NOT_FOUND: i32 = 127;
-/// From this exit code on, `timeout` and shells report that a program was ended.
+/// `timeout` and shells use the exit codes from this one upward to report that a timeout or a signal ended a program.
 const EXIT_ENDED_MIN: i32 = 124;
 
 /// What the guard knows about its command.
 #[derive(Default)]
 struct Guard {
-    /// The pid and the process group of the holder.
-    holder: i32,
+    holder_pid: i32,
     holders_group: i32,
-    /// The pid of the command's first process.
-    command: i32,
-    /// The exit code of that process, as a shell reports it. `None`: it still runs.
-    code: Option<i32>,
-    /// The sids of daemons.
-    daemons: BTreeSet<i32>,
-    /// The sids that had only orphans at the last look. At the next look, they count as those of daemons.
-    orphaned: BTreeSet<i32>,
-    /// The sids that belong to the command for good, because the command had them when a signal arrived or ended it.
-    kept: BTreeSet<i32>,
+    /// The pid of the command's first process, which the guard has started.
+    first_process: i32,
+    /// The exit code of the first process, as a shell reports it. `None`: that process still runs.
+    exit_code: Option<i32>,
+    daemon_sids: BTreeSet<i32>,
+    /// The sids that looked like those of daemons in the latest search. They count as such if the next search agrees.
+    candidate_sids: BTreeSet<i32>,
+    /// The sids that the command's processes had when the command last got a signal, or was ended by one. Orphans with
+    /// these sids do not become daemons.
+    kept_sids: BTreeSet<i32>,
     /// The lock is lost. From then on, no orphan becomes a daemon.
     is_lost: bool,
-    /// Each round sends `SIGKILL` to all processes of the command.
+    /// Each round of [`Guard::run`] sends `SIGKILL` to all processes of the command.
     is_killing: bool,
-    /// A signal that has asked the command to end, and the processes that have got it.
-    end_request: Option<(Signal, BTreeSet<i32>)>,
+    end_request: Option<EndRequest>,
+    /// The controlling terminal, if there is one.
     terminal: Option<File>,
-    /// The process group of the command that has the terminal instead of the holder's group.
-    borrower: Option<i32>,
-    /// The terminal has stopped the holder's group. Some programs then stop themselves with `SIGSTOP`.
+    /// The process group to which the guard has given the terminal, in place of the holder's group.
+    group_given_terminal: Option<i32>,
+    /// The terminal has stopped the holder's group, as by Ctrl-Z. Some programs then stop themselves with `SIGSTOP`.
     was_suspended: bool,
+}
+
+/// A signal that has asked the command to end. Each orphan of the command must get it too, but only once.
+struct EndRequest {
+    signal: Signal,
+    /// The processes that have got the signal.
+    told: BTreeSet<i32>,
 }
 
 /// Runs `keelfs guard` with this command, and exits with its code. The process starts with all signals blocked.
@@ -86,20 +98,23 @@ pub fn guard(words: &[OsString]) -> ExitResult {
     let deadline = Deadline::inherit().context(|| "cannot get the timer of `keelfs lock`".into())?;
     set_child_subreaper(Some(getpid())).context(|| "cannot adopt orphans".into())?;
 
+    // Without a terminal, the kernel kills the command when this pipe is closed (see `start`). So the pipe must stay
+    // open until the guard exits.
     let terminal = File::open("/dev/tty").ok();
     let pipe = std::io::pipe().context(|| "cannot make a pipe".into())?;
-    let command = start(words, terminal.is_none().then_some(&pipe)).unwrap_or_else(|why| {
+    let killing_pipe = terminal.is_none().then_some(&pipe);
+    let first_process = start(words, killing_pipe).unwrap_or_else(|why| {
         warn(&format!("cannot run {}: {}", words[0].display(), plain(&why)));
         std::process::exit(if why.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_CANNOT_RUN })
     });
 
     // SAFETY: the call has no arguments.
-    let holder = unsafe { libc::getppid() };
+    let holder_pid = unsafe { libc::getppid() };
     // SAFETY: the call has no arguments.
     let holders_group = unsafe { libc::getpgrp() };
     // Leave the holder's group, so that the guard outlives a `SIGKILL` to that group.
     let _ = setpgid(None, None);
-    let guard = Guard { holder, holders_group, command, terminal, ..Guard::default() };
+    let guard = Guard { holder_pid, holders_group, first_process, terminal, ..Guard::default() };
     std::process::exit(guard.run(&deadline))
 }
 
@@ -108,13 +123,18 @@ pub fn guard(words: &[OsString]) -> ExitResult {
 /// With a pipe, the command gets its own process group, and each end of the pipe is set to send `SIGKILL` to that group
 /// when the other end is closed. Only the guard keeps the pipe open, so the kernel kills the group if the guard dies.
 fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>) -> Result<i32> {
-    let ends = pipe.map(|(reader, writer)| [reader.as_raw_fd(), writer.as_raw_fd()]);
-    let group = if pipe.is_some() { new_group()? } else { 0 };
+    let own_group = match pipe {
+        Some((reader, writer)) => Some((new_group()?, [reader.as_raw_fd(), writer.as_raw_fd()])),
+        None => None,
+    };
+    // This runs in the new process, before it executes the command.
     let prepare = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        for end in ends.into_iter().flatten() {
+        if let Some((group, pipe_ends)) = own_group {
             setpgid(None, Pid::from_raw(group))?;
-            kill_group_on_event(end, group)?;
+            for end in pipe_ends {
+                kill_group_on_event(end, group)?;
+            }
         }
         mask_signals(libc::SIG_UNBLOCK)
     };
@@ -135,8 +155,9 @@ fn kill_group_on_event(end: RawFd, group: i32) -> Result<()> {
     Ok(())
 }
 
-/// Creates a process group whose leader ends at once. The command must not lead its group: then setsid(1) would fork,
-/// and not wait.
+/// Creates a process group for the command to join, and returns its id. The group's leader is a child that ends at
+/// once, because the command must not be the leader: if the command is setsid(1) and leads a group, it forks, and does
+/// not wait for its program.
 fn new_group() -> Result<i32> {
     // SAFETY: the child only ends.
     let leader = unsafe { libc::fork() };
@@ -169,15 +190,16 @@ impl Guard {
                 self.signal_all(Signal::KILL);
             }
             self.end_orphans();
-            self.share_terminal();
+            self.continue_stopped();
 
-            // Look twice, because a list misses the child of a process that ends meanwhile.
-            if let Some(code) = self.code
-                && (!has_children || (self.has_only_daemons() && self.has_only_daemons()))
+            // Check for awaited processes twice: if a process forks and ends while `/proc` is being read, one reading
+            // can miss both that process and its child.
+            if let Some(code) = self.exit_code
+                && (!has_children || (self.awaited().is_empty() && self.awaited().is_empty()))
             {
                 return code;
             }
-            if looked_for_daemons.elapsed() >= DAEMON_TIME {
+            if looked_for_daemons.elapsed() >= DAEMON_SEARCH_INTERVAL {
                 looked_for_daemons = Instant::now();
                 self.find_daemons();
             }
@@ -185,7 +207,8 @@ impl Guard {
     }
 
     fn begin_killing(&mut self) {
-        // Mounts recognize this name, and from now on drop the dirty pages of the command.
+        // The command's unwritten data must not reach the files once another holder has the lock. Mounts recognize this
+        // name of the guard, and from now on drop the command's dirty pages.
         let _ = rustix::thread::set_name(LOST_GUARD_NAME);
         self.is_lost = true;
         self.is_killing = true;
@@ -201,13 +224,15 @@ impl Guard {
             Some(TERMINATE_ALL) => {
                 self.is_lost = true;
                 self.signal_all(Signal::TERM);
+                // A stopped process handles `SIGTERM` only when it is continued.
                 self.signal_all(Signal::CONT);
             }
             Some(signal) if STOPS.contains(&signal) => self.was_suspended = true,
             Some(signal) if PASSED.contains(&signal) => {
                 self.keep_sids();
-                // Other senders, such as systemd, send the signal to all processes themselves.
-                if sender == self.holder || sender == self.command {
+                // Other senders, such as systemd, signal all processes themselves, so their signals are not passed on.
+                if sender == self.holder_pid || sender == self.first_process {
+                    // A terminal signals its whole foreground group. But `SIGHUP` may go only to the session's leader.
                     let has_reached_group = is_of_terminal && signal != Signal::HUP;
                     self.pass(signal, has_reached_group);
                 }
@@ -216,36 +241,36 @@ impl Guard {
         }
     }
 
-    /// Send a signal to the command, or after its end to the orphans that it has left. `has_reached_group`: the
+    /// Sends a signal to the first process, or after its end to the orphans that it has left. `has_reached_group`: the
     /// terminal has sent the signal to the holder's group already, and no process should get it twice.
     fn pass(&mut self, signal: Signal, has_reached_group: bool) {
-        let members = self.members();
-        let reached = members.iter().filter(|member| has_reached_group && member.group == self.holders_group);
-        let mut told: BTreeSet<i32> = reached.map(|member| member.pid).collect();
-        let receivers = if self.code.is_none() { vec![self.command] } else { self.orphans() };
+        let processes = self.command_processes();
+        let reached = processes.iter().filter(|process| has_reached_group && process.group == self.holders_group);
+        let mut told: BTreeSet<i32> = reached.map(|process| process.pid).collect();
+        let receivers = if self.exit_code.is_none() { vec![self.first_process] } else { self.orphans() };
         send_once(receivers, signal, &mut told);
 
         let asks_to_end = signal == Signal::TERM || (signal == Signal::INT && !has_reached_group);
         if asks_to_end {
-            self.end_request = Some((signal, told));
+            self.end_request = Some(EndRequest { signal, told });
         }
     }
 
-    /// Once the command has ended, passes a request to end on to the orphans that have not got it. A shell that is told
-    /// to end does not tell the program for which it waits.
+    /// A shell that is told to end does not tell the program for which it waits, and leaves it as an orphan. So once
+    /// the first process has ended, this passes the [`EndRequest`] on to the orphans that have not got it.
     fn end_orphans(&mut self) {
-        if self.code.is_none() {
+        if self.exit_code.is_none() {
             return;
         }
-        let Some((signal, mut told)) = self.end_request.take() else { return };
-        send_once(self.orphans(), signal, &mut told);
-        self.end_request = Some((signal, told));
+        let Some(mut request) = self.end_request.take() else { return };
+        send_once(self.orphans(), request.signal, &mut request.told);
+        self.end_request = Some(request);
     }
 
     fn signal_all(&self, signal: Signal) {
-        let mut all: BTreeSet<i32> = self.members().into_iter().map(|member| member.pid).collect();
-        if self.code.is_none() {
-            all.insert(self.command);
+        let mut all: BTreeSet<i32> = self.command_processes().into_iter().map(|process| process.pid).collect();
+        if self.exit_code.is_none() {
+            all.insert(self.first_process);
         }
         for pid in all {
             send(pid, signal);
@@ -256,14 +281,16 @@ impl Guard {
     fn reap(&mut self) -> bool {
         loop {
             match rustix::process::wait(WaitOptions::NOHANG) {
-                Ok(Some((pid, status))) if pid.as_raw_pid() == self.command && self.code.is_none() => {
-                    self.code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
-                    if self.code >= Some(EXIT_ENDED_MIN) {
+                Ok(Some((pid, status))) if pid.as_raw_pid() == self.first_process && self.exit_code.is_none() => {
+                    self.exit_code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
+                    // If the first process was ended by force, its orphans have not detached on purpose.
+                    if self.exit_code.is_some_and(|code| code >= EXIT_ENDED_MIN) {
                         self.keep_sids();
                     }
                 }
-                Ok(Some(_)) => {}
+                Ok(Some(_other_child)) => {}
                 Ok(None) => return true,
+                // `wait` fails if there is no child.
                 Err(_) => return false,
             }
         }
@@ -272,84 +299,89 @@ impl Guard {
     // --- which processes belong to the command
 
     /// The processes of the command: all descendants of the guard, except daemons and their descendants.
-    fn members(&self) -> Vec<Process> {
-        descendants(|pid| !self.daemons.contains(&sid_of(pid)))
+    fn command_processes(&self) -> Vec<Process> {
+        descendants(|pid| !self.daemon_sids.contains(&sid_of(pid)))
     }
 
-    /// The members that are children of the guard. After the end of the command, these are all orphans.
+    /// The command's processes that are children of the guard. Call this only when the first process has ended.
     fn orphans(&self) -> Vec<i32> {
-        self.members().iter().filter(|member| member.parent == own_pid()).map(|member| member.pid).collect()
+        let processes = self.command_processes();
+        processes.iter().filter(|process| process.parent == own_pid()).map(|process| process.pid).collect()
     }
 
-    /// Keeps the present members from becoming daemons.
+    /// Keeps the present processes of the command from becoming daemons.
     fn keep_sids(&mut self) {
-        self.kept = self.members().iter().map(|member| member.sid).collect();
+        self.kept_sids = self.command_processes().iter().map(|process| process.sid).collect();
     }
 
-    /// The members for which the guard waits: those that cannot become daemons as things stand.
+    /// The processes for which the guard waits: those of the command, without the orphans that may yet turn out to be
+    /// daemons, and without the descendants of such orphans.
     fn awaited(&self) -> Vec<Process> {
         descendants(|pid| {
             let sid = sid_of(pid);
-            let is_kept = self.is_lost || pid == self.command || sid == own_sid() || self.kept.contains(&sid);
-            let has_own_parent = || Process::read(pid).is_some_and(|process| process.parent != own_pid());
-            !self.daemons.contains(&sid) && (is_kept || has_own_parent())
+            let cannot_be_daemon =
+                self.is_lost || pid == self.first_process || sid == own_sid() || self.kept_sids.contains(&sid);
+            let is_no_orphan = || Process::read(pid).is_some_and(|process| process.parent != own_pid());
+            !self.daemon_sids.contains(&sid) && (cannot_be_daemon || is_no_orphan())
         })
     }
 
-    fn has_only_daemons(&self) -> bool {
-        self.awaited().is_empty()
-    }
-
-    /// Finds the process sessions without an awaited member. Those that are found twice in a row belong to daemons.
+    /// Finds the process sessions without an awaited process. Those that are found twice in a row belong to daemons.
     fn find_daemons(&mut self) {
-        // If the command is the only child, there is no orphan. That saves reading all of `/proc`.
+        // If the first process is the guard's only child, there is no orphan. That saves reading all of `/proc`.
         let children = std::fs::read_to_string("/proc/thread-self/children");
-        if children.is_ok_and(|children| children.trim().parse() == Ok(self.command)) {
-            self.daemons.clear();
-            self.orphaned.clear();
+        if children.is_ok_and(|children| children.trim().parse() == Ok(self.first_process)) {
+            self.daemon_sids.clear();
+            self.candidate_sids.clear();
             return;
         }
 
-        let sids = |all: Vec<Process>| all.iter().map(|process| process.sid).collect::<BTreeSet<i32>>();
-        let all = sids(descendants(|_| true));
-        let orphaned = &all - &sids(self.awaited());
-        self.daemons = &orphaned & &self.orphaned;
-        self.orphaned = orphaned;
+        let sids = |processes: Vec<Process>| processes.iter().map(|process| process.sid).collect::<BTreeSet<i32>>();
+        let all_sids = sids(descendants(|_| true));
+        let awaited_sids = sids(self.awaited());
+        let candidates = &all_sids - &awaited_sids;
+        self.daemon_sids = candidates.intersection(&self.candidate_sids).copied().collect();
+        self.candidate_sids = candidates;
     }
 
     // --- the terminal
 
-    /// Continues the stopped processes of the command, whenever the job is in the foreground.
+    /// Continues the stopped processes of the command, whenever `keelfs lock` is in the terminal's foreground.
     ///
-    /// The holder never stops, because it must renew the lock. So its shell sees no stopped job, and continues nobody.
-    /// If a process is stopped in another group, such as that of `timeout`, that group gets the terminal first.
-    fn share_terminal(&mut self) {
+    /// Normally the user's shell continues a stopped job. But the holder never stops, because it must renew the lock.
+    /// So the shell sees no stopped job, and the guard must do this work.
+    fn continue_stopped(&mut self) {
         let Some(terminal) = self.terminal.as_ref().map(File::as_raw_fd) else { return };
         // SAFETY: the call takes only a number.
         let foreground = unsafe { libc::tcgetpgrp(terminal) };
-        if foreground != self.holders_group && Some(foreground) != self.borrower {
+        let is_in_foreground = foreground == self.holders_group || Some(foreground) == self.group_given_terminal;
+        if !is_in_foreground {
             return;
         }
 
-        let members = descendants(|pid| sid_of(pid) == own_sid());
-        let has_borrower_ended = self.borrower.is_some_and(|group| members.iter().all(|member| member.group != group));
-        if has_borrower_ended {
-            self.borrower = None;
+        // If the group that was given the terminal has ended, the holder's group gets the terminal back.
+        let processes = descendants(|pid| sid_of(pid) == own_sid());
+        let has_ended = |group: i32| processes.iter().all(|process| process.group != group);
+        if self.group_given_terminal.is_some_and(has_ended) {
+            self.group_given_terminal = None;
             give_terminal(terminal, self.holders_group);
         }
 
-        for Process { pid, group, stopped_by, .. } in members {
+        for Process { pid, group, stopped_by, .. } in processes {
             let Some(signal) = stopped_by else { continue };
+            // A `SIGSTOP` that the terminal has not caused, as from `kill -STOP`, is left in effect.
             let is_stopped_on_purpose = signal == libc::SIGSTOP && !self.was_suspended && group == self.holders_group;
             if is_stopped_on_purpose {
                 continue;
             }
+            // A process in a background group, such as the group that `timeout` creates, would stop again as soon as it
+            // uses the terminal. So its group gets the terminal first.
             if group != foreground {
                 let has_terminal = give_terminal(terminal, group);
                 if !has_terminal {
                     continue;
                 }
-                self.borrower = (group != self.holders_group).then_some(group);
+                self.group_given_terminal = (group != self.holders_group).then_some(group);
             }
             send(pid, Signal::CONT);
         }

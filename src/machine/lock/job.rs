@@ -1,13 +1,16 @@
-//! The holder's side of the command that must not outlive its lock. The holder starts a [guard](super::guard), which
-//! starts the command. From then on, the holder only sends signals to the guard, moves the deadline, and waits.
+//! How `keelfs lock`, the *holder* of a lock, runs a command that must not outlive the lock.
+//!
+//! The holder starts a second process, the [*guard*](super::guard), which starts the command and can kill all of its
+//! processes. From then on, the holder only sends signals to the guard, waits, and moves the *deadline*: the time until
+//! which the lock is certain to be held. The code of this file runs in the holder.
 //!
 //! The command is killed whichever process fails:
 //!
 //! | if | then |
 //! |---|---|
-//! | this process dies | the kernel tells the guard, which kills the command |
-//! | this process is stopped, or the machine has slept | a timer of the kernel kills it at the [`Deadline`], and the guard kills the command |
-//! | the guard dies | its orphans become children of this process, which kills them |
+//! | the holder dies | the kernel signals the guard, which kills the command |
+//! | the holder is stopped, or the machine sleeps | at the deadline, a timer of the kernel kills the holder, and the guard kills the command |
+//! | the guard dies | the command's processes become children of the holder, which kills them |
 
 use super::deadline::Deadline;
 use super::guard::{KILL_ALL, PASSED, STOPS, checked, mask_signals};
@@ -26,8 +29,9 @@ use std::time::Duration;
 const TOKEN_VARIABLE: &str = "KEELFS_LOCK_TOKEN";
 
 // These are static, because the signal handler uses them.
-/// The pid of the guard. 0: there is none.
-static GUARD: AtomicI32 = AtomicI32::new(0);
+/// The pid of the guard, or [`NO_GUARD`] before the guard has started and after it has ended.
+static GUARD: AtomicI32 = AtomicI32::new(NO_GUARD);
+const NO_GUARD: i32 = 0;
 /// The user has typed Ctrl-C.
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// This process has passed a signal on, or has sent the guard one of its own.
@@ -37,40 +41,43 @@ static HAS_SIGNALLED: AtomicBool = AtomicBool::new(false);
 pub struct Job {
     /// How the guard has ended. `None`: it still runs.
     status: Option<WaitStatus>,
-    /// Children that this process had before, for example from `>(…)` of the shell that became it.
-    inherited: Vec<i32>,
-    /// The timer that kills this process.
-    timer: libc::timer_t,
-    /// The timer that the guard reads.
+    /// The descendants that the holder had before it started the guard, and which it must not kill. For example, a
+    /// shell starts the process of a `>(…)`, and then executes `keelfs lock` in its own place.
+    earlier_descendants: Vec<i32>,
+    /// The timer that kills the holder at the deadline.
+    kill_timer: libc::timer_t,
+    /// The timer from which the guard reads the deadline.
     deadline: Deadline,
 }
 
 impl Job {
     /// Starts the command `words`, with the lock's fencing token in its environment. From now on, signals are passed to
-    /// the guard. `deadline`: as for [`Job::die_at`].
+    /// the guard. `deadline` is a time since the boot.
     pub fn start(words: &[OsString], token: u64, deadline: Duration) -> Result<Job> {
         let holder = getpid();
+        // If the guard dies, its children become children of the holder.
         rustix::process::set_child_subreaper(Some(holder))?;
-        let inherited = descendants(|_| true).iter().map(|process| process.pid).collect();
-        let job = Job { status: None, inherited, timer: kill_timer()?, deadline: Deadline::new()? };
-        job.die_at(deadline)?;
+        let earlier_descendants = descendants(|_| true).iter().map(|process| process.pid).collect();
+        let job = Job { status: None, earlier_descendants, kill_timer: kill_timer()?, deadline: Deadline::new()? };
+        job.set_deadline(deadline)?;
 
-        // This path stays valid when an upgrade replaces the file.
-        let own = Some(OsString::from("/proc/self/exe")).filter(|own| std::fs::exists(own).unwrap_or(false));
-        let mut command = Command::new(own.or(std::env::args_os().next()).unwrap_or_default());
+        // The guard is this same program, run as `keelfs guard` under another name.
+        let mut command = Command::new(own_program());
         command.arg0(OsStr::from_bytes(GUARD_NAME.to_bytes())).args(["guard", "--"]).args(words);
         command.env(TOKEN_VARIABLE, token.to_string());
         job.deadline.share_with(&mut command);
+        // This runs in the new process, before it executes the guard.
         let prepare = move || {
             mask_signals(libc::SIG_BLOCK)?;
             set_parent_process_death_signal(Some(KILL_ALL))?;
-            // The holder may have died before that call.
+            // If the holder has died before the call above, no signal will come. So the guard must not start.
             if getppid() == Some(holder) { Ok(()) } else { Err(ErrorKind::Interrupted.into()) }
         };
         // SAFETY: the closure only makes system calls.
         unsafe { command.pre_exec(prepare) };
 
-        // The signals that would stop this process must be handled before the command can use the terminal.
+        // The holder must keep renewing the lock, so the terminal must never stop it. These signals go to the holder's
+        // whole group, so their handlers must be in place before the command can use the terminal.
         for signal in STOPS {
             pass_from_now_on(signal)?;
         }
@@ -82,11 +89,16 @@ impl Job {
         Ok(job)
     }
 
-    /// At this time since the boot, the kernel is to kill this process, and the guard is to kill the command. With
-    /// zero, the guard kills the command now, and this process is not killed.
-    pub fn die_at(&self, deadline: Duration) -> Result<()> {
+    /// At this time since the boot, the kernel is to kill the holder, and the guard is to kill the command.
+    pub fn set_deadline(&self, deadline: Duration) -> Result<()> {
         self.deadline.set(deadline)?;
-        set_timer(self.timer, deadline)
+        set_timer(self.kill_timer, deadline)
+    }
+
+    /// Has the guard kill the command now, and spares the holder.
+    pub fn expire_now(&self) -> Result<()> {
+        // Zero disarms both timers. So the holder is not killed, and the guard reads that no time is left.
+        self.set_deadline(Duration::ZERO)
     }
 
     /// Sends a signal to the guard, and continues the guard in case it is stopped.
@@ -96,23 +108,28 @@ impl Job {
         send(GUARD.load(SeqCst), Signal::CONT);
     }
 
+    /// Whether the holder has sent any signal to the guard, and so may have interrupted the command.
     pub fn was_signalled(&self) -> bool {
         HAS_SIGNALLED.load(SeqCst)
     }
 
-    /// The exit code of the command, once all its processes have ended. Does not wait.
-    pub fn ended(&mut self) -> Option<i32> {
+    /// The exit code of the command. `None`: some of its processes still run. Does not wait.
+    pub fn poll_exit_code(&mut self) -> Option<i32> {
+        // Collect all children that have ended. If one of them is the guard, no more signals may go to its pid.
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
-            let was_guard = GUARD.compare_exchange(pid.as_raw_pid(), 0, SeqCst, SeqCst).is_ok();
+            let was_guard = GUARD.compare_exchange(pid.as_raw_pid(), NO_GUARD, SeqCst, SeqCst).is_ok();
             if was_guard {
                 self.status = Some(status);
             }
         }
+
+        // A guard that ends by itself has waited for the whole command, and exits with the command's code.
         let status = self.status?;
         let Some(signal) = status.terminating_signal() else { return status.exit_status() };
 
-        // The guard was killed, so this process must kill what is left of the command.
-        let left = descendants(|pid| !self.inherited.contains(&pid));
+        // The guard was killed, so the holder must kill what is left of the command. Once nothing is left, the code is
+        // the one by which a shell reports that signal.
+        let left = descendants(|pid| !self.earlier_descendants.contains(&pid));
         for process in &left {
             send(process.pid, Signal::KILL);
         }
@@ -122,12 +139,23 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        let _ = self.die_at(Duration::ZERO);
+        let _ = self.expire_now();
     }
 }
 
-/// End this process with the code of its command. If Ctrl-C has ended the command, this process ends by `SIGINT` too,
-/// because only then does a shell leave its loop.
+/// The path of this program. The path in `/proc` is preferred, because it stays valid when an upgrade replaces the
+/// file.
+fn own_program() -> OsString {
+    const IN_PROC: &str = "/proc/self/exe";
+    if std::fs::exists(IN_PROC).unwrap_or(false) {
+        IN_PROC.into()
+    } else {
+        std::env::args_os().next().unwrap_or_default()
+    }
+}
+
+/// Ends the holder with the exit code of its command. If Ctrl-C has ended the command, the holder ends by `SIGINT` too:
+/// a shell that runs `keelfs lock` in a loop leaves the loop only then.
 pub fn exit(code: i32) -> ! {
     if code == 128 + libc::SIGINT && IS_INTERRUPTED.load(SeqCst) {
         // SAFETY: the calls take only numbers.
@@ -147,7 +175,8 @@ fn pass_from_now_on(signal: Signal) -> Result<()> {
         IS_INTERRUPTED.fetch_or(is_of_terminal && signal == libc::SIGINT, SeqCst);
         HAS_SIGNALLED.store(true, SeqCst);
         let guard = GUARD.load(SeqCst);
-        if guard > 0 {
+        if guard != NO_GUARD {
+            // The value that goes with the signal is 1 if the terminal has sent the signal, and otherwise 0.
             let value = libc::sigval { sival_ptr: std::ptr::without_provenance_mut(is_of_terminal.into()) };
             // SAFETY: the call is allowed in a handler, and takes only numbers.
             unsafe { libc::sigqueue(guard, signal, value) };
@@ -187,6 +216,7 @@ fn kill_timer() -> Result<libc::timer_t> {
     Ok(timer)
 }
 
+/// Makes the timer expire at this time since the boot. Zero disarms it.
 fn set_timer(timer: libc::timer_t, at: Duration) -> Result<()> {
     let it_value = libc::timespec { tv_sec: at.as_secs() as _, tv_nsec: at.subsec_nanos().into() };
     let setting = libc::itimerspec { it_interval: libc::timespec::default(), it_value };

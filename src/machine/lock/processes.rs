@@ -1,4 +1,4 @@
-//! The descendants of this process, as `/proc` shows them.
+//! The descendants of this process, as `/proc` shows them. `keelfs lock` finds the processes of its command this way.
 
 use crate::proc;
 use procfs_core::FromRead;
@@ -19,6 +19,7 @@ pub struct Process {
 impl Process {
     pub fn read(pid: i32) -> Option<Process> {
         let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+        // The state `T` means stopped. The field for the exit code then has the signal.
         let stopped_by = (stat.state == 'T').then(|| stat.exit_code.unwrap_or(0));
         Some(Process { pid, parent: stat.ppid, group: stat.pgrp, sid: stat.session, stopped_by })
     }
@@ -29,6 +30,7 @@ pub fn own_pid() -> i32 {
 }
 
 pub fn own_sid() -> i32 {
+    // To getsid(2), pid 0 means the caller.
     sid_of(0)
 }
 

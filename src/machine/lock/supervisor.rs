@@ -1,8 +1,13 @@
 //! Runs a command while a lock is held: passes signals on, and ends the command when the lock is lost.
 //!
-//! The lock is certain to be held until its deadline, which each renewal moves. The loop here copies that deadline to
-//! the timers of the [`Job`]. If the lock counts as lost, the command gets `SIGTERM`, and shortly before the deadline
-//! `SIGKILL`.
+//! This is the main loop of `keelfs lock`. The command runs below a second process, the *guard*, which signals and
+//! kills the command's processes on request. The [`Job`] is the handle to both.
+//!
+//! The lock is certain to be held until its *deadline*, which each renewal moves forward. If renewals fail, then:
+//!
+//! 1. When only a sixth of the lock's lifetime is left, the lock counts as *lost*, and the command gets `SIGTERM`.
+//! 2. Shortly before the deadline, the command gets `SIGKILL`.
+//! 3. In case this loop does not get to run, timers kill both this process and the command at the deadline.
 
 use super::guard::{KILL_ALL, PASSED, TERMINATE_ALL};
 use super::job::{Job, is_ignored};
@@ -26,43 +31,48 @@ pub async fn supervise(
     path: &TreePath,
     mut signals: PassedSignals,
 ) -> ExitResult<i32> {
-    let mut children = listen(Signal::CHILD)?;
+    let mut child_events = listen(Signal::CHILD)?;
     let mut deadline = lock.deadline();
     if lock.is_lost() {
         return Err(lock_lost(lock, path, "was not started"));
     }
 
     let mut job = Job::start(command, lock.token(), deadline).context(|| "cannot start the command".into())?;
-    let mut is_stopping = false;
+    let mut was_lost = false;
     loop {
-        if let Some(code) = job.ended() {
-            // If this process was stopped beyond the deadline, the guard has killed the command without an order.
-            is_stopping |= since_boot() >= deadline;
-            // A command that has failed or was interrupted may have abandoned changes that are still in flight.
+        if let Some(code) = job.poll_exit_code() {
+            // If this process was suspended beyond the deadline, the guard has killed the command on its own.
+            was_lost |= since_boot() >= deadline;
+            // A command that has failed or was interrupted may have abandoned changes that are still in flight. These
+            // must not take effect when another process has the lock, so the cluster is told to refuse them.
             let may_have_given_up = code != 0 || job.was_signalled();
             drop(job);
             if may_have_given_up {
                 lock.refuse_late_changes().await;
             }
-            return if is_stopping { Err(lock_lost(lock, path, "was stopped")) } else { Ok(code) };
+            return if was_lost { Err(lock_lost(lock, path, "was stopped")) } else { Ok(code) };
         }
 
-        // Once the command was told to end, a late renewal does not extend its time.
-        deadline = if is_stopping { deadline.min(lock.deadline()) } else { lock.deadline() };
-        if !is_stopping && lock.is_lost() {
-            is_stopping = true;
+        // Once the lock is lost, the command has been told to end, and a late renewal does not extend its time.
+        deadline = if was_lost { deadline.min(lock.deadline()) } else { lock.deadline() };
+        if !was_lost && lock.is_lost() {
+            was_lost = true;
             job.tell_guard(TERMINATE_ALL);
         }
-        let is_over = since_boot() + LOCK_KILL_AHEAD >= deadline;
-        if is_over {
+        let must_kill = since_boot() + LOCK_KILL_AHEAD >= deadline;
+        let timers_set = if must_kill {
             job.tell_guard(KILL_ALL);
-        }
-        job.die_at(if is_over { Duration::ZERO } else { deadline }).context(|| "cannot set a timer".into())?;
+            job.expire_now()
+        } else {
+            job.set_deadline(deadline)
+        };
+        timers_set.context(|| "cannot set a timer".into())?;
 
         tokio::select! {
-            // A signal that arrived just before the job installed its own handlers.
+            // `Job::start` has installed handlers that pass signals on directly. So this branch is for a signal that
+            // arrived just before that.
             signal = signals.next() => job.tell_guard(signal),
-            _ = children.recv() => {}
+            _ = child_events.recv() => {}
             () = tokio::time::sleep(CHECK_EVERY) => {}
         }
     }
@@ -78,7 +88,8 @@ fn lock_lost(lock: &Lock, path: &TreePath, what: &str) -> ExitError {
     ExitError::new(Exit::Unavailable, why)
 }
 
-/// Listens for the signals that are passed to the command, except those that the command is meant to ignore.
+/// Listens for the signals that are passed to the command. A signal that this process was started to ignore, as by
+/// `nohup`, stays ignored, unless it is `SIGTERM`.
 pub struct PassedSignals(Vec<(Signal, unix::Signal)>);
 
 impl PassedSignals {
@@ -96,6 +107,7 @@ impl PassedSignals {
     pub async fn next(&mut self) -> Signal {
         let waits =
             self.0.iter_mut().map(|(signal, stream)| Box::pin(async move { stream.recv().await.map(|()| *signal) }));
+        // A stream gives `None` if it can deliver no more signals. That counts as a request to end.
         let (received, ..) = select_all(waits).await;
         received.unwrap_or(Signal::TERM)
     }
