@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 /// The priority of warnings in the journal.
 const WARNING_PRIORITY: u8 = 4;
+/// Moves a terminal's cursor to the start of the line, and erases the line.
+const ERASE_LINE: &str = "\r\x1b[K";
 /// The shortest time between two updates by [`Progress::count`].
 const COUNT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -16,16 +18,19 @@ pub fn warn(text: &str) {
     write_message(WARNING_PRIORITY, text);
 }
 
-/// Print a message on standard error. `priority` is used only if that is the journal: see `sd-daemon(3)`.
+/// Print a message on standard error. If that goes to the journal, the message begins with `priority`, as
+/// `sd-daemon(3)` describes.
 pub fn write_message(priority: u8, text: &str) {
     let mark = if is_journal() { format!("<{priority}>") } else { String::new() };
-    // Messages may contain line breaks. Other control characters can only come from names that users chose.
+    // A message may contain line breaks, which must stay. Other control characters can only come from names that users
+    // chose, and are escaped on a terminal. So each line is converted separately.
     let lines: Vec<String> = text.split('\n').map(|line| for_stderr(line.as_bytes())).collect();
+    // `Lines` is the writer of this process's log messages, which go to standard error.
     let _ = Lines.write_all(format!("{mark}keelfs: {}\n", lines.join("\n")).as_bytes());
 }
 
-/// Whether standard error goes to journald. The environment variable alone does not show this, because the program that
-/// started this one may have redirected standard error.
+/// Whether standard error goes to journald. systemd then sets `JOURNAL_STREAM`. But a program may have inherited that
+/// variable, and have redirected standard error. So the variable is compared with the actual stream.
 pub fn is_journal() -> bool {
     // systemd sets the variable to `DEVICE:INODE` of its stream.
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
@@ -83,7 +88,7 @@ impl Progress {
     pub fn show(&mut self, line: &str) {
         if stderr().is_terminal() {
             self.shown = true;
-            let _ = write!(stderr(), "\r\x1b[K{line}").and_then(|()| stderr().flush());
+            let _ = write!(stderr(), "{ERASE_LINE}{line}").and_then(|()| stderr().flush());
         }
     }
 }
@@ -91,7 +96,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.shown {
-            let _ = write!(stderr(), "\r\x1b[K").and_then(|()| stderr().flush());
+            let _ = write!(stderr(), "{ERASE_LINE}").and_then(|()| stderr().flush());
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Users give subcommands local paths, but the cluster knows only paths in the tree. For example, if the directory
 //! `/team` of the tree is mounted at `/srv/shared`, then `/srv/shared/app/log` is `/team/app/log` in the tree. The
-//! kernel's table says which mount has a path. The mount's [`Origin`], an extended attribute, says which directory of
-//! which cluster the mount shows.
+//! kernel's table of mounts says which mount contains a path. The mount's *origin* ([`Origin`]), an extended attribute,
+//! says which directory of which cluster the mount shows.
 //!
 //! The kernel walks the path, so links, `..` and bind mounts mean what they mean to a shell. A mount may never answer,
 //! so each walk has a time limit.
@@ -34,6 +34,7 @@ const CANDIDATES_MAX: usize = 4;
 /// A mount of keelfs on this machine.
 #[derive(Clone)]
 pub struct Mount {
+    /// The mount's entry in the kernel's table.
     pub entry: MountInfo,
     /// `None`: the mount does not answer, or is of an earlier release.
     pub origin: Option<Origin>,
@@ -44,8 +45,8 @@ pub struct MountedPath {
     pub mount: Mount,
     /// The last existing directory of the path, relative to the mount point. Empty for the mount point itself.
     directory: PathBuf,
-    /// The inode of `directory`, with which a caller can verify that path. The kernel may not know that another machine
-    /// has moved the directory (V14 in SEMANTICS.md).
+    /// The inode of `directory`. If another machine has moved the directory, the kernel may still give its old path
+    /// (V14 in SEMANTICS.md). A caller can detect that by looking up the path in the cluster, and comparing the inodes.
     pub directory_ino: u64,
     /// The names below `directory`.
     rest: PathBuf,
@@ -70,7 +71,8 @@ impl Mount {
     /// The directory that the mount point shows, as a path from the root of the whole tree.
     pub fn top(&self) -> Option<TreePath> {
         let origin = self.origin.as_ref()?;
-        // For a bind mount, `entry.root` is its source within the original mount.
+        // A bind mount shows only a part of the original mount. `entry.root` is the path of that part, and otherwise
+        // `/`.
         TreePath::new(&[&origin.directory[..], bytes(&self.entry.root)].concat()).ok()
     }
 
@@ -100,8 +102,8 @@ impl MountedPath {
         Some(self.mount.top()?.join(bytes(&self.directory)))
     }
 
-    /// Whether the path reaches its file by something other than the file's own name: the last name is a mount point,
-    /// a dot, or a link before a slash.
+    /// Whether the path does not end in the name that its file has in the tree: it ends in a mount point, in `.` or
+    /// `..`, or in a symbolic link with a slash after it. `directory` is then the file itself.
     pub fn is_alias(&self) -> bool {
         self.rest.as_os_str().is_empty()
     }
@@ -114,12 +116,15 @@ impl MountedPath {
 
 /// Does the work of [`MountedPath::find`], without a time limit.
 fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
+    // With `./` in front, a relative path has the working directory among its ancestors.
     let local = Path::new(".").join(local);
     let itself = handle(&local, OFlags::NOFOLLOW).ok();
     let exists = itself.is_some();
     let (mut directory, mut rest) = last_directory(&local)?;
 
-    // With `link/`, and with a mount point, the last name is not the file's name in the tree. Use the file itself.
+    // If the path ends in `link/` or in a mount point, its last name is not the file's name in the tree. Then the file
+    // itself takes the place of the directory. A slash makes the kernel follow a link, and `components` drops the
+    // slash.
     let has_slash_after_link = !local.is_symlink() && local.components().as_path().is_symlink();
     if let Some(itself) = itself
         && (has_slash_after_link || mount_id(&itself) != mount_id(&directory))
@@ -131,7 +136,8 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     let Some(mount) = Mount::of(&directory) else { return Ok(None) };
     let directory_ino = directory.metadata()?.ino();
     let absolute = link_to(&directory).read_link()?;
-    // The kernel appends " (deleted)" to the path of a file without a name, so the prefix does not match then.
+    // A single file can be a mount point. If that file has lost its name, the kernel appends " (deleted)" to its path,
+    // and so the path no longer begins with the mount point.
     let nameless = |_| io::Error::other("it is a bind mount of a file that was removed or replaced; mount it again");
     let relative = absolute.strip_prefix(&mount.entry.path).map_err(nameless)?.into();
     Ok(Some(MountedPath { mount, directory: relative, directory_ino, rest, exists }))
@@ -143,6 +149,7 @@ fn last_directory(local: &Path) -> io::Result<(File, PathBuf)> {
     let skipped = usize::from(local.file_name().is_some());
     for above in local.ancestors().skip(skipped) {
         match handle(above, OFlags::DIRECTORY) {
+            // This directory is missing, so try its parent. That is not possible if the missing path ends in `..`.
             Err(why) if why.kind() == ErrorKind::NotFound && above.file_name().is_some() => {}
             opened => {
                 let directory = opened?;
@@ -161,8 +168,8 @@ pub fn local_target(local: &Path) -> Option<Statx> {
     within(HINT_TIME, move || statx(CWD, local, AtFlags::empty(), wanted).ok())?
 }
 
-/// The reverse of [`MountedPath`]: the local path at which a mount of this machine shows a path of the tree. `None`
-/// also if several clusters may be mounted.
+/// The reverse of [`MountedPath`]: the local path at which a mount of this machine shows a path of the tree. `None`: no
+/// mount shows the path, or it is not certain that all mounts of this machine belong to one cluster.
 pub fn local_path(path: &TreePath) -> Option<PathBuf> {
     let mounts = mounts_with_origins()?;
     let cluster = |mount: &Mount| mount.origin.as_ref().map(|origin| origin.cluster);
@@ -188,15 +195,17 @@ fn mounts_with_origins() -> Option<Vec<Mount>> {
     Some(mounts)
 }
 
-/// Whether keelfs itself serves this file. A layer such as mergerfs passes attributes on, but caches contents and drops
-/// syncs.
+/// Whether keelfs itself serves this file. A file system on top of keelfs, such as mergerfs, does not count: it passes
+/// the extended attributes of keelfs on, but caches contents and drops syncs.
 pub fn is_on_keelfs(file: &File) -> io::Result<bool> {
     let stat = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     let device = (stat.stx_dev_major, stat.stx_dev_minor);
     if let Some(entry) = mounts().find(|entry| entry.device == device) {
         return Ok(entry.is_ours());
     }
-    // A chroot may hide the mount from the table, so ask the mount. A mount of an earlier release has no origin.
+    // A chroot may hide the mount from the table, so ask the mount for its origin. If that names another device than
+    // the file's, a file system on top has passed it on. A mount of an earlier release has no origin, and is recognized
+    // by the attribute `keelfs.version`.
     Ok(match read_origin(|value| fgetxattr(file, Origin::ATTRIBUTE, value)) {
         Some(origin) => origin.device == Some(device),
         None => fgetxattr(file, "keelfs.version", &mut [0_u8; 0]).is_ok(),

@@ -1,10 +1,13 @@
 //! The connection to a running cluster: which nodes this process contacts, with which certificate, and for how long.
 //!
 //! A subcommand builds one [`Remote`] from its flags or the machine's settings, and asks everything through it. For
-//! example, `keelfs member list` needs the [roster](Remote::roster), and `keelfs ls` needs the [tree](Remote::tree).
+//! example, `keelfs member list` needs the [*roster*](Remote::roster), which is the membership as one node knows it,
+//! and `keelfs ls` needs the [tree](Remote::tree).
 //!
-//! The time limit counts from the creation of the `Remote`, so the requests of a subcommand share it. Once the
-//! responding nodes have shown which cluster is meant, requests go only to that cluster.
+//! The time limit counts from the creation of the `Remote`, so the requests of a subcommand share it.
+//!
+//! A user may name only addresses, and no cluster id. So before its first request, a `Remote` asks the nodes for their
+//! cluster, and *chooses* that cluster. Later requests go only to nodes of the chosen cluster.
 
 use crate::client::{self, Chosen, NODES_VARIABLE, TreePath, choose_cluster, look_up, no_response};
 use crate::fs::{LogIndex, Query, Refusal, SessionEntry, SessionId};
@@ -37,7 +40,7 @@ const SESSIONS_PER_REQUEST: u32 = 1000;
 
 /// A running cluster: the nodes to contact, the certificate, and the time limit of the subcommand.
 pub struct Remote {
-    /// A client of all `nodes`. [`Remote::client`] prefers that of `chosen`.
+    /// The client that is used until a cluster is chosen.
     client: ClusterClient,
     keys: Option<Keys>,
     /// The id of the expected cluster. Nil: any cluster that responds.
@@ -94,13 +97,17 @@ impl Remote {
         self.keys.is_some()
     }
 
-    /// A path from the root of the whole tree, as a backup records it. The paths of a client with a scoped certificate
-    /// begin at the certificate's directory.
+    /// Converts a path of this client to a path from the root of the whole tree, as a backup records it. The two differ
+    /// with a scoped certificate, whose client sees the certificate's directory as `/`.
     pub fn whole_path(&self, path: &TreePath) -> String {
         let scope = self.keys.as_ref().and_then(Keys::limit);
-        let above = scope.map(|scope| scope.path.clone()).filter(|above| above != b"/");
-        let below = if above.is_some() && path.is_root() { &[][..] } else { path.as_bytes() };
-        [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
+        let directory = scope.as_ref().map(|scope| &scope.path[..]).filter(|directory| *directory != b"/");
+        let whole = match directory {
+            None => path.as_bytes().to_vec(),
+            Some(directory) if path.is_root() => directory.to_vec(),
+            Some(directory) => [directory, path.as_bytes()].concat(),
+        };
+        whole.escape_ascii().to_string()
     }
 
     /// The time limit of the subcommand.
@@ -113,7 +120,8 @@ impl Remote {
         client::Client::with_session(self.client(), purpose, self.timeout).proxy
     }
 
-    /// The tree, for a subcommand that only reads metadata.
+    /// A client for access by path. A subcommand that only reads metadata can use this directly. Others use
+    /// [`Remote::with_tree`], which also ends the session.
     pub async fn tree(&self) -> ExitResult<client::Client> {
         self.check_access().await?;
         let mut tree = client::Client::with_session(self.client(), &purpose(), self.timeout);
@@ -144,12 +152,14 @@ impl Remote {
         self.with_tree(work).await
     }
 
-    /// [`Remote::choose_cluster`], with the error of a subcommand.
+    /// Fails if no node runs, or if the nodes refuse this client. This is [`Remote::choose_cluster`], with the error
+    /// type of a subcommand.
     pub async fn check_access(&self) -> ExitResult {
         Ok(self.choose_cluster().await?)
     }
 
-    /// [Choose the cluster](choose_cluster). From then on, only that one is used.
+    /// Asks the nodes for their cluster, and uses only that cluster from then on. If the nodes are slow to answer, this
+    /// succeeds without choosing, and the next call asks again.
     pub async fn choose_cluster(&self) -> client::Result {
         if self.chosen.get().is_some() {
             return Ok(());
@@ -194,7 +204,8 @@ impl Remote {
     /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let deadline = self.deadline().min(Instant::now() + limit);
-        // A node that is catching up answers only when it has caught up. So after a while, ask the leader too.
+        // The query may go to a node that is catching up, which answers only when it has caught up. So if there is no
+        // answer after a fifth of the time, the same query is also sent to the leader.
         let through_leader = async {
             tokio::time::sleep(limit / 5).await;
             let roster = self.client().roster(deadline).await.ok()?;
@@ -239,7 +250,8 @@ impl Remote {
 
     /// The members that are witnesses, according to the node that has sent this roster.
     pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
-        // Only the roster of a leader has a failure tolerance, because only the leader knows who responds.
+        // Ask the leader if the roster is from the leader. Only such a roster says how many nodes may fail, because
+        // only the leader knows which nodes respond.
         let is_of_leader = roster.failure_tolerance().is_some();
         if is_of_leader
             && let Some(leader) = self.leader_in(roster).await
@@ -247,14 +259,14 @@ impl Remote {
         {
             return Ok(witnesses);
         }
-        // The roster may have used up the time of the command.
+        // Fetching the roster may have used up the time limit, so this request gets a minimum of time.
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         self.client().witnesses(deadline).await.map_err(|_| self.no_response())
     }
 
     /// What each of these members says about itself.
     pub async fn reports(&self, roster: &Roster) -> Vec<NodeReport> {
-        // Earlier steps may have used up the time of the command.
+        // Earlier steps may have used up the time limit, so this one gets a minimum of time.
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         let addresses = self.client().addresses(roster, deadline).await;
         let (reports, _) = Box::pin(gather_members(self.client(), roster, addresses)).await;
@@ -278,7 +290,8 @@ impl Remote {
         if !has_majority {
             overview.note_missing_majority();
         } else if overview.may_fail.is_none() {
-            // An election has ended meanwhile.
+            // The overview has seen no leader with a majority, yet the read was confirmed. So an election has ended in
+            // between, and the overview is out of date.
             overview = self.overview(self.roster().await?, lookup_time).await;
         }
         Ok((overview, has_majority))
@@ -345,8 +358,9 @@ impl Remote {
         self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
     }
 
-    /// Whether the node at `address` can reach `node_address`, where this process responds with `token`. `None`: the
-    /// node cannot test this.
+    /// Asks the node at `address` to connect to `node_address`, the address of a node that is about to join. The caller
+    /// listens there, and identifies itself by `token`. `Some(Err(_))` says why the connection has failed. `None`: the
+    /// node cannot make this test.
     pub async fn reaches(
         &self,
         address: SocketAddr,
@@ -359,7 +373,7 @@ impl Remote {
 
     /// Start a scrub of the node, and return its number.
     pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
-        // The wait for a node that is behind may have used up the time of the command.
+        // The caller may have used up the time limit, waiting for a node that is behind. So the limit begins anew.
         let started = self.only(address)?.scrub(repair, Instant::now() + self.timeout).await;
         started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
     }
@@ -373,7 +387,8 @@ impl Remote {
 /// Whether a majority confirms a query through this proxy before the deadline.
 async fn is_confirmed_by_majority(proxy: Proxy, deadline: Instant) -> bool {
     let answer = proxy.confirmed_query(Query::Usage, deadline).await;
-    // The directory of a scoped certificate may be missing.
+    // The directory of a scoped certificate may be missing. The query is then refused, but a majority has confirmed
+    // that.
     matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
 }
 
@@ -382,6 +397,7 @@ async fn is_confirmed_by_majority(proxy: Proxy, deadline: Instant) -> bool {
 fn purpose() -> String {
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let subcommand = words.find(|word| !word.starts_with('-')).unwrap_or_default();
+    // The program is the word after `--`.
     match words.skip_while(|word| word != "--").nth(1) {
         Some(program) if subcommand == "lock" => format!("keelfs lock -- {program}"),
         _ => format!("keelfs {subcommand}"),
@@ -392,6 +408,7 @@ fn purpose() -> String {
 pub async fn all_sessions(tree: &client::Client) -> Result<Vec<SessionEntry>, Failure> {
     let mut all: Vec<SessionEntry> = Vec::new();
     loop {
+        // The ids of sessions begin above 0.
         let after = all.last().map_or(SessionId(0), |last| last.session);
         let sessions = tree.ask(ask::sessions(after, SESSIONS_PER_REQUEST)).await?;
         if sessions.is_empty() {
