@@ -177,7 +177,7 @@ fn entries_are_executed_once_and_in_order_and_none_follows_a_defect() {
 }
 
 #[test]
-fn a_limited_key_borrows_only_what_lies_wholly_below_its_root() {
+fn a_scoped_certificate_borrows_only_what_lies_wholly_below_its_root() {
     let (mut fs, mut borrower, directory, _) = holding();
     let (outside, both) = (fs.file("outside"), fs.make_in(directory, "both", NewNode::File));
     fs.run(Command::Link { ino: both, parent: Ino::ROOT, name: name("link") }).unwrap();

@@ -111,7 +111,7 @@ fn an_answer_that_depends_on_too_much_is_not_kept() {
 }
 
 #[test]
-fn a_limited_client_causes_one_visit_of_each_directory() {
+fn a_scoped_client_causes_one_visit_of_each_directory() {
     let Deep { mut fs, file, .. } = Deep::new();
     let (team, _) = (fs.directory("team"), fs.directory("other"));
     (0..NAMES).for_each(|at| fs.add_link(file, team, &at.to_string()));
@@ -125,7 +125,7 @@ fn a_limited_client_causes_one_visit_of_each_directory() {
 
 /// A directory with another name of the file may be moved into the client's directory.
 #[test]
-fn a_count_of_links_for_a_limited_client_has_unknown_dependencies() {
+fn a_count_of_links_for_a_scoped_client_has_unknown_dependencies() {
     let mut fs = TestFs::new();
     let (team, other) = (fs.directory("team"), fs.directory("other"));
     let ino = fs.add(team, "f", NewNode::File);

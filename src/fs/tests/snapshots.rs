@@ -243,7 +243,7 @@ fn before_format_17_all_older_scheduled_snapshots_are_given_up() {
 
 /// Holds [S3].
 #[test]
-fn a_limited_key_reads_only_what_its_own_directory_had() {
+fn a_scoped_certificate_reads_only_what_its_own_directory_had() {
     let mut fs = TestFs::with_newest_format();
     let (tenant, outside) = (fs.directory("t"), fs.directory("outside"));
     let [own, secret] = [tenant, outside].map(|parent| fs.make_in(parent, "f", NewNode::File));

@@ -9,7 +9,7 @@
 //! | [`paths`] | a name changes while the kernel caches it, and the processors are overloaded |
 //! | `src/fuse/kernel_cache/inode/tests` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
-//! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
+//! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a scoped certificate.
 //! `tests/run/kernels` runs this test on older kernels, and on ARM with large pages. It needs root, to be another user.
 //!
 //! | variable | meaning |

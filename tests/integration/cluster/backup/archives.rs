@@ -34,7 +34,7 @@ fn a_signal_ends_a_restore_that_waits_for_its_archive() {
 }
 
 #[test]
-fn a_limited_key_restores_beside_a_busy_program_while_a_node_is_killed() {
+fn a_scoped_certificate_restores_beside_a_busy_program_while_a_node_is_killed() {
     script(&Cluster::start_with(3, [1], &["--tls"]), include_str!("archives/failover.sh"));
 }
 

@@ -27,7 +27,7 @@ soon has_row "^$rates +$HOSTNAME +mount $PWD/busy +/app/log" keelfs top --paths
 soon has_row "^$HOSTNAME +mount $PWD/mnt1 +$release.* 0 +0B" keelfs top
 keelfs status 2>&1 | no_match remount
 
-# A limited key learns nothing about other clients.
+# A scoped certificate learns nothing about other clients.
 keelfs keys client cluster/keys/authority limited --path /app
 for flags in --timeout=1min --paths; do
     says healthy keelfs top $flags --tls limited

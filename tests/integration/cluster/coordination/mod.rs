@@ -36,7 +36,7 @@ fn expect_exit(finished: &Finished, code: i32, message: &str) {
 }
 
 /// Creates a key for `/team`, and returns the words that use it.
-fn limited_key(cluster: &Cluster, name: &str, more: &[&str]) -> String {
+fn scoped_certificate(cluster: &Cluster, name: &str, more: &[&str]) -> String {
     let words = ["keys", "client", "cluster/keys/authority", name, "--path", "/team"];
     run(keelfs().current_dir(cluster.outside("")).args(words).args(more), None, PATIENCE).expect_success();
     format!("--node {} --tls {name}", cluster.address(1))

@@ -60,7 +60,7 @@ impl Pair {
         let cluster = Cluster::start_with(1, [1], &["--tls"]);
         let pair = Pair { point: cluster.outside("point"), cluster };
         pair.change("mkdir team ../point");
-        limited_key(&pair.cluster, "key", &["--read-only"]);
+        scoped_certificate(&pair.cluster, "key", &["--read-only"]);
         let mut mount = keelfs();
         mount.current_dir(pair.cluster.outside("")).args([
             "mount",

@@ -25,7 +25,7 @@ impl Team {
         let directory = cluster.at(1).join("team");
         fs::create_dir(&directory).expect("a directory");
         xattr::set(&directory, "quota", "6M").expect("a quota");
-        let certificate = limited_key(&cluster, "key", &[]);
+        let certificate = scoped_certificate(&cluster, "key", &[]);
 
         fs::write(cluster.outside("large"), large()).expect("a file");
         fs::write(cluster.outside("small"), "small").expect("a file");
@@ -44,7 +44,7 @@ impl Team {
     }
 
     fn read_only_txn(&self, words: &str) -> Finished {
-        let certificate = limited_key(&self.cluster, "reading", &["--read-only"]);
+        let certificate = scoped_certificate(&self.cluster, "reading", &["--read-only"]);
         finished(&self.cluster, &format!("txn {certificate} {words}"))
     }
 }

@@ -14,11 +14,11 @@ fn without_index(lines: &[String]) -> Vec<String> {
 
 /// Holds [W1], [W2].
 #[test]
-fn each_change_is_a_line_and_a_limited_key_sees_only_its_directory() {
+fn each_change_is_a_line_and_a_scoped_certificate_sees_only_its_directory() {
     let cluster = Cluster::start_with(3, [1], &["--tls"]);
     let at = |path: &str| cluster.at(1).join(path);
     ["team", "other", "other/d"].iter().for_each(|name| fs::create_dir(at(name)).expect("a directory"));
-    let key = limited_key(&cluster, "key", &["--read-only"]);
+    let key = scoped_certificate(&cluster, "key", &["--read-only"]);
     let (all, limited) = (watch(&cluster, "all", "/team"), watch(&cluster, "limited", &format!("/ {key}")));
     fs::write(at("team/a"), "one").expect("a write");
     all.lines_until("close");

@@ -279,7 +279,7 @@ async fn a_busy_file_is_not_taken_for_a_failed_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limited_keys_quotas_links_and_expiry_hold() {
+async fn scoped_certificates_quotas_links_and_expiry_hold() {
     let cluster = Cluster::start_with(1, [1], &["--tls"]);
     let (keys, app) = (cluster.directory().join("keys"), cluster.at(1).join("app"));
     fs::create_dir(&app).expect("a directory");

@@ -108,7 +108,7 @@ fn a_revoked_key_loses_its_connections_and_all_others_keep_theirs() {
 const REQUESTS: &str = include_str!("../../../fixtures/client-messages.txt");
 /// The response `not permitted`.
 const DENIED: &str = "12000c";
-/// What a client with a limited key gets for each of [`REQUESTS`]: how the response begins, or an empty text if the
+/// What a client with a scoped certificate gets for each of [`REQUESTS`]: how the response begins, or an empty text if the
 /// node refuses the message. Add a decision for each new request.
 const ANSWERS: [(&str, &str); 23] = [
     ("Propose", DENIED),
@@ -177,7 +177,7 @@ fn errno<T: std::fmt::Debug>(result: std::io::Result<T>) -> i32 {
 
 /// Holds [K2].
 #[test]
-fn a_limited_key_shows_one_directory_as_the_whole_tree() {
+fn a_scoped_certificate_shows_one_directory_as_the_whole_tree() {
     let cluster = Cluster::start_with(3, [1], &["--tls"]);
     let tree = cluster.at(1);
     // The requests below name the first inode.
@@ -257,7 +257,7 @@ fn a_read_only_key_reads_everything_and_changes_nothing() {
 }
 
 #[test]
-fn every_command_works_with_a_limited_key() {
+fn every_command_works_with_a_scoped_certificate() {
     script(&Cluster::start_with(3, [1], &["--tls"]), include_str!("keys/limited.sh"));
 }
 

@@ -27,7 +27,7 @@ is_refused() {
     refused 'revoked: for a new certificate' keelfs ls / --tls "$1" --node "$2"
 }
 
-# The cluster lists the invited keys and their last use, but not for a limited key.
+# The cluster lists the invited keys and their last use, but not for a scoped certificate.
 for name in sold other third; do
     keelfs invite "$name" --client --authority "$authority" | unpack "$name"
 done

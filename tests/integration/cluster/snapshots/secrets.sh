@@ -1,4 +1,4 @@
-# A snapshot reveals no expiring file, no file of another user, and nothing outside the directory of a limited key.
+# A snapshot reveals no expiring file, no file of another user, and nothing outside the directory of a scoped certificate.
 # needs: root mounts
 
 # as_user ID COMMAND…
@@ -67,7 +67,7 @@ is home as_user 3 cat all/home/.snapshots/s/f
 mounted off "$NODE1" -o snapshots=off
 test ! -e off/.snapshots
 
-# A limited key and a mount of a subdirectory do not see the past of a directory that was moved in from outside.
+# A scoped certificate and a mount of a subdirectory do not see the past of a directory that was moved in from outside.
 keelfs keys client cluster/keys/authority key --path /team
 mounted team "$NODE1" --tls key
 mounted sub "$NODE1:/team"
@@ -81,7 +81,7 @@ for mount in team sub; do
 done
 is $'removed\t/f\ncreated\t/moved' keelfs snapshot diff s --tls key
 
-# A limited key cannot manage snapshots, but it can restore and save its own directory.
+# A scoped certificate cannot manage snapshots, but it can restore and save its own directory.
 refused 'not scoped' keelfs snapshot create t --tls key
 refused 'not scoped' keelfs snapshot delete s --tls key
 refused 'not scoped' keelfs snapshot schedule h --every 1h --keep 1 --tls key

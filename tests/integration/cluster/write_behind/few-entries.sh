@@ -14,7 +14,7 @@ truncate -s 1M source/a/2
 setfattr -n user.a -v b source/a/3
 tar --xattrs -cf tree.tar source
 
-# Three mounts: of the whole tree, with a limited key below a quota, and of a subdirectory.
+# Three mounts: of the whole tree, with a scoped certificate below a quota, and of a subdirectory.
 keelfs keys client cluster/keys/authority key --path /team
 set_attribute quota 1G mnt1/team
 mounted all "$NODE2" -o write-behind
@@ -53,7 +53,7 @@ for here in all/all team sub; do
     is source ls "$there"
 done
 
-# A backup with a limited key does not wait for a stopped mount that has borrowed files elsewhere.
+# A backup with a scoped certificate does not wait for a stopped mount that has borrowed files elsewhere.
 mounted slow "$NODE1" -o write-behind=1h
 start_writer slow/d
 mount=$(mount_process slow)

@@ -1,4 +1,4 @@
-# A restore with a limited key replaces a directory atomically, although a program reads there and the leader is killed.
+# A restore with a scoped certificate replaces a directory atomically, although a program reads there and the leader is killed.
 # needs: root mounts
 
 # The team's directory has a quota, and a large file with two names.

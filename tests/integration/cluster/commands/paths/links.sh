@@ -1,4 +1,4 @@
-# Subcommands that read follow symbolic links, but never out of the directory of a limited key.
+# Subcommands that read follow symbolic links, but never out of the directory of a scoped certificate.
 
 keelfs keys client cluster/keys/authority team --path /team
 export KEELFS_TLS=$PWD/team

@@ -20,7 +20,7 @@ grep 'CA is in' printed
 grep 'turn on undo' printed
 is 700 stat -c %a keel1/etc/keelfs/authority
 
-# Check the cluster, schedule snapshots, and add a limited client. It sees only /www, and cannot write.
+# Check the cluster, schedule snapshots, and add a scoped client. It sees only /www, and cannot write.
 run_example 3
 ssh keel2 keelfs snapshot schedule hourly --every 1h --keep 24
 ssh keel1 mkdir /srv/shared/www

@@ -1,7 +1,7 @@
 # What docs/step-by-step.md and docs/keys.md say in words about keys that are created by hand.
 # shellcheck shell=sh
 
-# Limited keys see their directory as the whole tree.
+# Scoped certificates see their directory as the whole tree.
 keelfs mkdir /team-a
 keelfs keys client authority team-a --path /team-a
 keelfs keys client authority web --path /team-a --read-only
